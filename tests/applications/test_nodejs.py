@@ -83,6 +83,6 @@ def test_a_client_goes_on_when_the_leader_dies(trial: Trial, node_path: str, cli
     count_on(trial, ["node", str(SOURCES / "drivers.js")], {"NODE_PATH": node_path, "CLIENT": client})
 
 
-@pytest.mark.parametrize("example", ["ioredis.js", "node_redis.js"])
-def test_a_client_asks_sentinel_for_the_next_leader(trial: Trial, node_path: str, example: str) -> None:
+@pytest.mark.parametrize("example", ["ioredis.js", "node_redis.js", "node_redis_cluster.js"])
+def test_a_client_asks_for_the_next_leader(trial: Trial, node_path: str, example: str) -> None:
     count_on(trial, ["node", str(REPOSITORY / "examples" / "clients" / example)], {"NODE_PATH": node_path})

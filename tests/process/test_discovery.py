@@ -29,6 +29,18 @@ def test_a_sentinel_waits_for_the_next_leader(steady_cluster: Cluster) -> None:
     assert found == {(LOOPBACK, cluster.nodes[cluster.leader()].client_port)}
 
 
+def test_the_slots_name_the_next_leader_and_no_dead_node(steady_cluster: Cluster) -> None:
+    cluster = steady_cluster
+    leader = cluster.leader()
+    others = cluster.others(leader)
+    with cluster.client(others[0]) as client:
+        client.ping()
+        cluster.kill(leader)
+        [[_, _, *nodes]] = client.execute_command("CLUSTER", "SLOTS")
+    expected = sorted(others, key=cluster.leader().__ne__)
+    assert [node[1] for node in nodes] == [cluster.nodes[each].client_port for each in expected]
+
+
 def test_clients_follow_the_leader(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     addresses = [(LOOPBACK, node.client_port) for node in cluster.nodes.values()]

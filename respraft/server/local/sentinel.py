@@ -2,14 +2,9 @@
 
 Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
 master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
-
-Clients ask for the leader just when it has died. So a command that names the leader waits, as a read does,
-until the node knows for certain who leads. A node without a majority answers with an error, and the client
-asks another node.
 """
 
 from collections.abc import Callable
-from functools import wraps
 from typing import Any, Final
 
 from respraft.commands.definition import ADMIN, LOADING, STALE, Args, Function
@@ -18,8 +13,8 @@ from respraft.commands.help import help_reply
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
 from respraft.server.local.status import MemberStatus, NodeStatus
-from respraft.server.local.topology import host_and_port, node_name
-from respraft.server.local.view import Ask, ClientView, ServerView
+from respraft.server.local.topology import host_and_port, node_name, with_certain_leader
+from respraft.server.local.view import ClientView, ServerView
 
 MASTER_NAME: Final = b"mymaster"
 """The name that most clients are configured with. The cluster's id works as well."""
@@ -54,18 +49,8 @@ def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
     )
 
 
-def _certain(function: Callable[[ServerView, ClientView, Args], Reply]) -> Callable[..., Ask]:
-    """Run the function of a command when it is certain who leads."""
-
-    @wraps(function)
-    def ask(server: ServerView, client: ClientView, args: Args) -> Ask:
-        return Ask(lambda _replies: function(server, client, args))
-
-    return ask
-
-
 @_sentinel("MASTERS", 2)
-@_certain
+@with_certain_leader
 def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the leader, under each of its names."""
     status = server.raft_status()
@@ -73,14 +58,14 @@ def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @_sentinel("MASTER", 3)
-@_certain
+@with_certain_leader
 def master(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the leader."""
     return _master(_known(server, args[2]), args[2])
 
 
 @_sentinel("GET-MASTER-ADDR-BY-NAME", 3)
-@_certain
+@with_certain_leader
 def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return host and port of the leader; nil for an unknown name."""
     status = server.raft_status()
@@ -90,7 +75,7 @@ def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args)
 
 @_sentinel("REPLICAS", 3)
 @_sentinel("SLAVES", 3)
-@_certain
+@with_certain_leader
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the nodes that do not lead."""
     status = _known(server, args[2])

@@ -6,6 +6,8 @@ answers with MOVED.
 """
 
 import hashlib
+from collections.abc import Callable
+from functools import wraps
 from typing import Any, Final
 
 from respraft.commands.definition import ADMIN, LOADING, STALE, Args, command
@@ -15,7 +17,7 @@ from respraft.config import parse_address
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.local.status import MemberStatus, NodeStatus
-from respraft.server.local.view import ClientView, ServerView
+from respraft.server.local.view import Ask, ClientView, ServerView
 
 _HELP: Final = (
     "COUNTKEYSINSLOT <slot>",
@@ -55,19 +57,36 @@ def node_name(cluster_id: str, node_id: int) -> bytes:
     return hashlib.sha1(f"{cluster_id}/{node_id}".encode(), usedforsecurity=False).hexdigest().encode()
 
 
+def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply]) -> Callable[..., Ask]:
+    """Run the function of a command when it is certain who leads.
+
+    Clients ask for the leader just when it has died. So the command waits, as a read does. A node without a
+    majority answers with an error, and the client asks another node.
+    """
+
+    @wraps(function)
+    def ask(server: ServerView, client: ClientView, args: Args) -> Ask:
+        return Ask(lambda _replies: function(server, client, args))
+
+    return ask
+
+
 @command("CLUSTER|SLOTS", arity=2, flags=STALE)
+@with_certain_leader
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the slots with their nodes, the leader first."""
+    """Return the slots with their nodes, the leader first. Leave out dead nodes, as Redis does."""
     status = server.raft_status()
     nodes = [
         [host, int(port), node_name(status.cluster_id, member.id), []]
         for member in _leader_first(status)
+        if member.connected or member.id == status.leader_id
         for host, port in [host_and_port(member.client)]
     ]
     return [[0, SLOTS - 1, *nodes]]
 
 
 @command("CLUSTER|SHARDS", arity=2, flags=STALE)
+@with_certain_leader
 def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the slots and all nodes."""
     status = server.raft_status()
