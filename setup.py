@@ -114,6 +114,7 @@ MODULES: Final = (
     "respraft/server/server.py",
     "respraft/server/transaction.py",
     "respraft/server/turns.py",
+    "respraft/server/waiter.py",
     "respraft/server/waiting.py",
     "respraft/server/whole_transactions.py",
     "respraft/storage/log.py",

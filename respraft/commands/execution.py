@@ -19,7 +19,7 @@ When changes go to the store, and how much memory they take until then, is the b
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 
 from respraft.columns import ALIKE_MIN, Columns
@@ -168,7 +168,7 @@ class Execution:
             self._context.effects.add_expired(expired, revision)
         return sum([len(part.keys) + len(part.hashes) for part in expired])
 
-    def rehearse(self, commands: Sequence[tuple[int, Args]], log_time_ms: int) -> list[Reply]:
+    def rehearse(self, commands: Iterable[tuple[int, Args]], log_time_ms: int) -> list[Reply]:
         """Return what these writes would reply if they ran now, one after the other. Nothing changes.
 
         The replies end behind the first nil.

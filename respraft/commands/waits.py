@@ -27,7 +27,7 @@ class Waits:
     """The type of the keys. Keys of other types do not concern the client."""
     only: Callable[[list[bytes], bytes], list[bytes]] | None = None
     """Returns the command for one of its keys: a client gets what is in the key that has changed. None: the
-    command needs all of its keys."""
+    command waits only for its first key, as BLMOVE does."""
     queue: Callable[[list[bytes]], bytes] | None = None
     """Returns the name of the queue for each key. Clients of different queues do not take elements from each
     other. None: there is only one."""

@@ -279,7 +279,7 @@ class Server(Connections):
         self.replica.withdraw(client)
         self.replica.client_gone(client)
 
-    def rehearse(self, commands: Sequence[tuple[int, Command]]) -> list[Reply]:
+    def rehearse(self, commands: Iterable[tuple[int, Command]]) -> list[Reply]:
         """Return what writes would reply if they ran now on this node's state."""
         assert self._keyspace is not None, "other machines have no commands that wait"
         return self._keyspace.rehearse(commands, self.replica.log_time_ms)

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
-from respraft.commands.definition import ALL_BUT_LAST, Args, Definition, Kind, keys_of
+from respraft.commands.definition import ALL_BUT_LAST, Args, Definition
 from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import (
     DATABASE_CHANGED,
@@ -40,6 +40,7 @@ from respraft.resp.errors import ReplyError, wrong_type
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
+from respraft.server.waiter import Name, QueueName, Waiter
 
 KINDS: Final = GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED
 """Effects after which a waiting command may find something."""
@@ -52,9 +53,6 @@ KEYS_MAX: Final = 10_000
 
 KEYS_BYTES_MAX: Final = 256 << 20
 """Memory for the keys that all clients of a node wait for."""
-
-KEY_BYTES: Final = 500
-"""Memory for such a key, besides its name."""
 
 TRIES_MAX: Final = 256
 """Clients of one queue that are tried at once: 5 ms of work. The next ones follow when these are answered."""
@@ -83,79 +81,9 @@ class Owner(Protocol):
 
     def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
-    def rehearse(self, commands: Sequence[tuple[int, Args]]) -> list[Reply]: ...
+    def rehearse(self, commands: Iterable[tuple[int, Args]]) -> list[Reply]: ...
 
     def type_of(self, database: int, key: bytes) -> int: ...
-
-
-class Waiter:
-    """A client that waits. It gets the answers to its tries."""
-
-    __slots__ = (
-        "_room",
-        "args",
-        "client",
-        "database",
-        "definition",
-        "ending",
-        "keys",
-        "keys_bytes",
-        "late",
-        "looks",
-        "queue",
-        "reply",
-        "timer",
-        "tried",
-        "tried_key",
-        "tried_late",
-        "waited",
-        "waits",
-    )
-
-    def __init__(
-        self, room: "WaitingRoom", client: Client, database: int, definition: Definition, args: Args
-    ) -> None:
-        self._room = room
-        self.client = client
-        self.database = database
-        self.definition = definition
-        self.args = args
-        keys = keys_of(definition, args)
-        self.keys = [(database, key) for key in (keys if len(keys) == 1 else dict.fromkeys(keys))]
-        self.keys_bytes = sum([len(key) + KEY_BYTES for _, key in self.keys])
-        waits = definition.waits
-        assert waits is not None, "the caller has checked this"
-        self.waits = waits
-        # Those who wait for another type have a queue of their own.
-        self.queue = waits.type, b"" if waits.queue is None else waits.queue(args)
-        self.reply = Deferred()
-        self.waited = False
-        """It has found nothing so far."""
-        self.tried = False
-        """A try, or the last look, is under way."""
-        self.tried_key: bytes | None = None
-        """The key of this try. None: all keys."""
-        self.late = False
-        """The time is over."""
-        self.tried_late = False
-        """What is under way began when the time was over."""
-        self.looks = False
-        """It is the last look: a read that only brings the own state up to date."""
-        self.ending: Reply | None = None
-        """From CLIENT UNBLOCK: the reply if the try that is under way finds nothing."""
-        self.timer: asyncio.TimerHandle | None = None
-
-    def command_for(self, key: bytes) -> Args:
-        """Return the command that finds what is in one of the keys."""
-        only = self.waits.only
-        return self.args if only is None else only(self.args, key)
-
-    def answer(self, answer: Answer) -> None:
-        """Take the reply to a try."""
-        self._room.answered(self, answer)
-
-    def abort(self) -> None:
-        """Do nothing: `answer` has raised, because the connection of the client is broken."""
 
 
 class WaitingRoom:
@@ -175,7 +103,8 @@ class WaitingRoom:
         self._effects = effects
         self._loop = loop
         # For each key and queue those who wait; the first one has waited longest.
-        self._queues: dict[tuple[int, bytes], dict[tuple[int, bytes], dict[Waiter, None]]] = {}
+        self._queues: dict[Name, dict[QueueName, dict[Waiter, None]]] = {}
+        self._changed: dict[tuple[Name, QueueName], None] = {}  # Queues for `_serve_changed`.
         self._by_client: dict[Client, Waiter] = {}
         self._keys_bytes = 0
         self._keys_max = keys_max
@@ -203,7 +132,7 @@ class WaitingRoom:
         """
         assert definition.waits is not None, "the caller has checked this"
         timeout_ms = definition.waits.timeout(args)
-        waiter = Waiter(self, client, database, definition, args)
+        waiter = Waiter(self.answered, client, database, definition, args)
         if len(waiter.keys) > self._keys_max:
             raise ReplyError("ERR", f"too many keys: a client can wait for at most {self._keys_max}")
         if self._keys_bytes + waiter.keys_bytes > self._keys_bytes_max:
@@ -216,12 +145,15 @@ class WaitingRoom:
             self._queues.setdefault(name, {}).setdefault(waiter.queue, {})[waiter] = None
         if timeout_ms:
             waiter.timer = self._loop.call_later(timeout_ms / 1000, self._end, waiter)
-        # The first try of a read also tells what `$` means.
-        if definition.kind is Kind.READ or self._may_end(waiter):
-            self._try(waiter, args)
+        self._begin(waiter)
+        return waiter.reply
+
+    def _begin(self, waiter: Waiter) -> None:
+        """Try a new client, or let it wait. The first try of a read also tells what `$` means."""
+        if waiter.reads or self._may_end(waiter):
+            self._try(waiter, waiter.args)
         else:
             self._keep(waiter)
-        return waiter.reply
 
     def _may_end(self, waiter: Waiter) -> bool:
         """Tell whether the command of a client would find something now, or fail."""
@@ -267,7 +199,7 @@ class WaitingRoom:
         push has been executed."""
         if not self._queues or isinstance(group.client, Waiter):
             return
-        first: tuple[int, bytes] | None = None
+        first: Name | None = None
         for database, args in _commands_of(group):
             words = original(args)
             kind = PUSHES.get(words[0].upper())
@@ -275,7 +207,7 @@ class WaitingRoom:
                 first = first or name
                 self._try_with_push(name, kind, is_first=name == first)
 
-    def _try_with_push(self, name: tuple[int, bytes], kind: int, *, is_first: bool) -> None:
+    def _try_with_push(self, name: Name, kind: int, *, is_first: bool) -> None:
         if self._owner.type_of(*name) not in (0, kind):
             return  # The push will fail.
         queue = self._queues[name].get((kind, b""), {})
@@ -283,8 +215,7 @@ class WaitingRoom:
             if not waiter.tried:
                 # Otherwise the first key of the group may have something left for this client.
                 if is_first or len(waiter.keys) == 1:
-                    self._try(waiter, waiter.command_for(name[1]))
-                    waiter.tried_key = name[1]
+                    self._try_for(waiter, name[1])
                 return
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
@@ -308,17 +239,26 @@ class WaitingRoom:
             if waiter.late or waiter.ending is not None:
                 self._finish(waiter, waiter.ending or NULL_ARRAY)
             else:
-                self._loop.call_later(RETRY_S, self._serve, waiter.keys)
+                self._loop.call_later(RETRY_S, self._retry, waiter)
             return
         if answer.refusal is not None:
             self._finish(waiter, self._owner.refusal_error(answer.refusal))
         elif waiter.looks:
             waiter.looks = False
-            self._serve(waiter.keys)
-            if not waiter.tried:
+            self._serve_with(waiter)
+            if not (waiter.tried or waiter.reply.resolved):
                 self._finish(waiter, NULL_ARRAY)
         else:
             self._take(waiter, answer.replies[0])
+
+    def _retry(self, waiter: Waiter) -> None:
+        """Continue after a try that was not executed."""
+        if waiter.tried or waiter.reply.resolved:
+            return
+        if waiter.waited:
+            self._serve_with(waiter)
+        else:
+            self._begin(waiter)
 
     def _take(self, waiter: Waiter, reply: Reply) -> None:
         if waiter.waited:
@@ -331,7 +271,7 @@ class WaitingRoom:
             self._finish(waiter, waiter.ending)
         elif not waiter.late:
             self._keep(waiter)
-            self._serve(waiter.keys)
+            self._serve_with(waiter)
         elif waiter.tried_late:
             self._finish(waiter, NULL_ARRAY)
         else:
@@ -365,22 +305,38 @@ class WaitingRoom:
             self._loop.call_later(CHECK_S, self._check)
         self._serve([name for name in names if self._owner.type_of(*name) != STREAM])
 
-    def _serve(self, names: Iterable[tuple[int, bytes]]) -> None:
+    def _serve(self, names: Iterable[Name]) -> None:
         """Try as many of the clients that wait for these keys as would find something."""
         for name in names:
             for queue in list(self._queues.get(name, {}).values()):
-                for waiter in self._due(name, queue):
-                    if not waiter.tried:
-                        self._try(waiter, waiter.command_for(name[1]))
-                        waiter.tried_key = name[1]
+                self._serve_queue(name, queue)
 
-    def _due(self, name: tuple[int, bytes], queue: dict[Waiter, None]) -> list[Waiter]:
+    def _serve_with(self, waiter: Waiter) -> None:
+        """Do what `_serve` does, but only for one client and for those that compete with it."""
+        for name in waiter.keys:
+            if not waiter.reply.resolved:
+                self._serve_queue(name, {waiter: None} if waiter.reads else self._queues[name][waiter.queue])
+
+    def _serve_changed(self) -> None:
+        """Serve the queues that a client has left. The client may not have taken its element."""
+        changed, self._changed = self._changed, {}
+        for name, queue_name in changed:
+            queue = self._queues.get(name, {}).get(queue_name)
+            if queue is not None:
+                self._serve_queue(name, queue)
+
+    def _serve_queue(self, name: Name, queue: dict[Waiter, None]) -> None:
+        for waiter in self._due(name, queue):
+            if not waiter.tried:
+                self._try_for(waiter, name[1])
+
+    def _due(self, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
         """Return the clients of a queue that would find something if they ran now, one after the other."""
         first = next(iter(queue))
         if not first.waits.in_group and self._owner.type_of(*name) != first.waits.type:
             return []
-        if first.definition.kind is Kind.READ:  # Readers do not take anything from each other.
-            return [waiter for waiter in queue if not is_nil(self._rehearse(name, [waiter])[0])]
+        if first.reads:
+            return self._due_readers(name, queue)
         waiters: list[Waiter] = []
         for waiter in queue:
             # Clients that are tried for another key leave this one to the others.
@@ -390,20 +346,34 @@ class WaitingRoom:
                     break
         if not waiters:
             return []
-        replies = self._rehearse(name, waiters)
+        replies = self._owner.rehearse(_commands_for(name, waiters))
         if first.waits.in_group and isinstance(replies[0], ReplyError):
             for waiter in [waiter for waiter in queue if not waiter.tried]:
                 self._finish(waiter, self._late_reply(waiter, replies[0]))
             return []
         return [waiter for waiter, reply in zip(waiters, replies, strict=False) if not is_nil(reply)]
 
-    def _rehearse(self, name: tuple[int, bytes], waiters: list[Waiter]) -> list[Reply]:
+    def _due_readers(self, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
+        """Return the readers that would find something. Equal commands are rehearsed once."""
         database, key = name
-        return self._owner.rehearse([(database, waiter.command_for(key)) for waiter in waiters])
+        by_command: dict[tuple[bytes, ...], list[Waiter]] = {}
+        for waiter in queue:
+            if waiter.waited and not waiter.tried:
+                by_command.setdefault(tuple(waiter.command_for(key)), []).append(waiter)
+        due: list[Waiter] = []
+        for words, waiters in by_command.items():
+            if not is_nil(self._owner.rehearse([(database, list(words))])[0]):
+                due += waiters
+        return due
+
+    def _try_for(self, waiter: Waiter, key: bytes) -> None:
+        """Submit the command of a client for one of its keys."""
+        self._try(waiter, waiter.command_for(key))
+        waiter.tried_key = key
 
     def _try(self, waiter: Waiter, args: Args) -> None:
         """Submit the command of a client."""
-        if waiter.definition.kind is Kind.READ:
+        if waiter.reads:
             self._submit(waiter, [], [(0, args)])
         else:
             self._submit(waiter, [attributed(waiter.client.user, waiter.definition, args)], [])
@@ -423,7 +393,7 @@ class WaitingRoom:
 
     def _look(self, waiter: Waiter) -> None:
         """Look for the last time, behind a barrier, because this node may be behind."""
-        if waiter.definition.kind is Kind.READ:
+        if waiter.reads:
             self._try(waiter, waiter.args)
         else:
             waiter.looks = True
@@ -439,6 +409,10 @@ class WaitingRoom:
             del queue[waiter]
             if not queue:
                 del queues[waiter.queue]
+            elif not waiter.reads:
+                if not self._changed:
+                    self._loop.call_soon(self._serve_changed)
+                self._changed[name, waiter.queue] = None
             if not queues:
                 del self._queues[name]
         self._keys_bytes -= waiter.keys_bytes
@@ -448,10 +422,16 @@ class WaitingRoom:
         waiter.reply.resolve(reply)
 
 
+def _commands_for(name: Name, waiters: list[Waiter]) -> Iterator[tuple[int, Args]]:
+    """Yield the commands of clients for one key. A rehearsal often needs only the first ones."""
+    for waiter in waiters:
+        yield name[0], waiter.command_for(name[1])
+
+
 def _refusal(waiter: Waiter) -> ReplyError | None:
     """Return an error if the client may not read its keys any more. Writes are checked in the log."""
     definition = waiter.definition
-    denial = waiter.client.user.denial(definition, waiter.args) if definition.kind is Kind.READ else None
+    denial = waiter.client.user.denial(definition, waiter.args) if waiter.reads else None
     return None if denial is None else refuse(definition, denial)
 
 

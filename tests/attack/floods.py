@@ -266,6 +266,27 @@ def _blocked_clients(port: int) -> None:
         client.close()
 
 
+def _stream_readers(port: int) -> None:
+    _wait_for_stream(port, b"XREAD BLOCK 0 STREAMS attack:stream 0")
+
+
+def _stream_consumers(port: int) -> None:
+    _wait_for_stream(port, b"XREADGROUP GROUP group me COUNT 1 BLOCK 0 STREAMS attack:stream >", entries=5000)
+
+
+def _wait_for_stream(port: int, wait: bytes, entries: int = 1) -> None:
+    create = b"DEL attack:stream\r\nXGROUP CREATE attack:stream group $ MKSTREAM\r\n"
+    send_and_read(port, create + END, until=ENDED)
+    clients = connect(port, 5000)
+    for client in clients:
+        client.sendall(command(*wait.split()))
+    time.sleep(HOLD_S)
+    send_and_read(port, command(b"XADD", b"attack:stream", b"*", b"job", b"x") * entries + END, until=ENDED)
+    for client in clients:
+        assert client.recv(200).startswith(b"*1"), "each client gets an entry"
+        client.close()
+
+
 def _watchers(port: int) -> None:
     _changes_for(port, command(b"RAFT.WATCH", b"attack:*"))
 
@@ -395,6 +416,20 @@ FLOODS: Final[Sequence[Flood]] = (
         name="blocked",
         text="5,000 clients wait for one list, and each gets an element",
         run=_blocked_clients,
+        pause_s_max=0.5,
+        memory_mib_max=450,
+    ),
+    Flood(
+        name="readers",
+        text="5,000 clients wait for one stream, and all get one entry",
+        run=_stream_readers,
+        pause_s_max=0.5,
+        memory_mib_max=450,
+    ),
+    Flood(
+        name="consumers",
+        text="5,000 clients of one group wait for a stream, and each gets an entry",
+        run=_stream_consumers,
         pause_s_max=0.5,
         memory_mib_max=450,
     ),

@@ -1,8 +1,9 @@
 """Clients that wait for a key, and what their waiting costs."""
 
 import asyncio
+import random
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from typing import cast
 
 import pytest
@@ -13,10 +14,11 @@ from respraft.commands.transactions import encode_transaction
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Reply
+from respraft.resp.replies import Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
-from respraft.server.waiting import CHECK_S, KEY_BYTES, KEYS_BYTES_MAX, KEYS_MAX, WaitingRoom
+from respraft.server.waiter import KEY_BYTES
+from respraft.server.waiting import CHECK_S, KEYS_BYTES_MAX, KEYS_MAX, RETRY_S, WaitingRoom
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import FakeClient, FakeTimers
 
@@ -45,10 +47,16 @@ class Node:
         self.keyspace = Keyspace()
         self.loop = Loop()
         self.tries = 0
+        self.rehearsed = 0
+        self.refusal: Refusal | None = None
+        """The answer to all groups."""
+        self.stands_still = False
+        """The event loop makes no pass, so groups and effects wait."""
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
         loop = cast(asyncio.AbstractEventLoop, self.loop)
         self.room = WaitingRoom(self, self._effects, loop, keys_max=keys_max, keys_bytes_max=keys_bytes_max)
         self._clients = 0
+        self._withdrawn: list[Client] = []
 
     def wait(self, line: str, client: FakeClient | None = None) -> Deferred:
         """Send a command from a client: a new one, if none is given."""
@@ -74,7 +82,7 @@ class Node:
 
     def finish(self) -> None:
         """Make passes of the event loop until nothing is left to do."""
-        while self.keyspace.effects or self.loop.soon:
+        while (self.keyspace.effects or self.loop.soon) and not self.stands_still:
             effects, self.keyspace.effects = self.keyspace.effects, []
             if effects:
                 self._effects.on_effects(effects)
@@ -86,6 +94,11 @@ class Node:
         self.tries += 1
 
         def execute() -> None:
+            if group.client in self._withdrawn:
+                return
+            if self.refusal is not None:
+                group.client.answer(Answer(group.client, group.count, (), self.refusal))
+                return
             replies = [self.keyspace.apply(args) for args in group.writes]
             replies += [self.keyspace.run(args) for _, args in group.reads]
             group.client.answer(Answer(group.client, len(replies), replies))
@@ -95,13 +108,15 @@ class Node:
         return None
 
     def withdraw(self, client: Client) -> None:
-        raise NotImplementedError
+        self._withdrawn.append(client)
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         raise NotImplementedError
 
-    def rehearse(self, commands: Sequence[tuple[int, list[bytes]]]) -> list[Reply]:
-        return self.keyspace.machine.rehearse(commands, self.keyspace.now_ms)
+    def rehearse(self, commands: Iterable[tuple[int, list[bytes]]]) -> list[Reply]:
+        replies = self.keyspace.machine.rehearse(commands, self.keyspace.now_ms)
+        self.rehearsed += len(replies)
+        return replies
 
     def type_of(self, database: int, key: bytes) -> int:
         return self.keyspace.machine.type_of(database, key)
@@ -198,3 +213,78 @@ def test_the_number_of_keys_that_clients_wait_for_is_limited() -> None:
     node("RPUSH a 1")
     assert reply.resolved
     node.wait("BLPOP c d 0")
+
+
+@pytest.mark.parametrize("move", ["BLMOVE a b LEFT LEFT 0", "BRPOPLPUSH a b 0"])
+def test_a_client_that_moves_elements_does_not_hold_up_those_of_its_destination(move: str) -> None:
+    node = Node()
+    node.wait(move)
+    reply = node.wait("BLPOP b 0")
+    node("RPUSH b 1")
+    assert reply.reply == [b"b", b"1"]
+
+
+def test_the_next_client_gets_the_element_of_a_try_that_fails() -> None:
+    node, client = Node(), FakeClient(100)
+    client.user = User(b"alice")  # The keyspace does not know this user.
+    first, second = node.wait("BLPOP a 0", client), node.wait("BLPOP a 0")
+    node("RPUSH a 1")
+    assert isinstance(first.reply, ReplyError)
+    assert second.reply == [b"a", b"1"]
+
+
+def test_a_client_that_begins_to_wait_without_a_leader_gets_the_next_entry() -> None:
+    node = Node()
+    node.refusal = Refusal.NO_LEADER
+    reply = node.wait("XREAD BLOCK 0 STREAMS s $")
+    node.refusal = None
+    node.loop.sleep(RETRY_S)
+    node.finish()
+    node("XADD s 1-1 a b")
+    assert reply.resolved
+
+
+@pytest.mark.parametrize(
+    "line", ["XREAD BLOCK 500 STREAMS s $", "XREADGROUP GROUP {} me BLOCK 500 STREAMS s >"]
+)
+def test_the_work_for_a_client_does_not_grow_with_the_other_clients_of_its_stream(line: str) -> None:
+    node, clients = Node(), 50
+    node(*[f"XGROUP CREATE s {number} $ MKSTREAM" for number in range(clients)])
+    replies = [node.wait(line.format(number)) for number in range(clients)]
+    node.loop.sleep(0.5)
+    node.finish()
+    assert all(reply.resolved for reply in replies)
+    assert node.rehearsed <= 3 * clients
+
+
+_WAITS = [
+    "BLPOP a 0",
+    "BLPOP b 0",
+    "BRPOP a b 0",
+    "BLMPOP 0 2 b a LEFT COUNT 2",
+    "BLMOVE a b LEFT LEFT 0",
+    "BRPOPLPUSH b a 0",
+    "BZPOPMIN a b 0",
+]
+_WRITES = ["RPUSH a 1", "RPUSH b 1", "RPUSH a 1 2", "LPOP a", "DEL b", "RENAME a b", "ZADD a 1 x"]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_client_waits_while_there_is_an_element_for_it(seed: int) -> None:
+    node, rng = Node(), random.Random(seed)
+    clients: list[tuple[FakeClient, str]] = []
+    for number, step in enumerate(rng.choices(["wait", "wait", "push", "other node", "leave"], k=1000)):
+        node.stands_still = rng.random() < 0.7
+        clients = [(client, line) for client, line in clients if client in node.room]
+        if step == "wait":
+            clients.append((FakeClient(number), rng.choice(_WAITS)))
+            node.wait(clients[-1][1], clients[-1][0])
+        elif step != "leave":
+            (node.push if step == "push" else node)(rng.choice(_WRITES))
+        elif clients:
+            node.room.leave(rng.choice(clients)[0])
+        node.finish()
+        for client, line in clients:
+            if client in node.room and not node.stands_still:
+                [reply] = node.rehearse([(0, line.encode().split())])
+                assert is_nil(reply) or isinstance(reply, ReplyError), line

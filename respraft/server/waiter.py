@@ -1,0 +1,98 @@
+"""What a node knows of one client that waits for a key. `waiting.py` decides when the client is tried."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeAlias
+
+from respraft.commands.definition import Args, Definition, Kind, keys_of
+from respraft.replica.answer import Answer
+from respraft.replica.command_group import Client
+from respraft.resp.replies import Reply
+from respraft.server.deferred import Deferred
+
+Name: TypeAlias = tuple[int, bytes]
+"""A database and a key."""
+
+QueueName: TypeAlias = tuple[int, bytes]
+"""The type that clients wait for, and their consumer group. Only clients of one queue compete for the
+elements of a key."""
+
+KEY_BYTES: Final = 500
+"""Memory for such a key, besides its name."""
+
+
+class Waiter:
+    """A client that waits. It gets the answers to its tries."""
+
+    __slots__ = (
+        "_answered",
+        "args",
+        "client",
+        "database",
+        "definition",
+        "ending",
+        "keys",
+        "keys_bytes",
+        "late",
+        "looks",
+        "queue",
+        "reads",
+        "reply",
+        "timer",
+        "tried",
+        "tried_key",
+        "tried_late",
+        "waited",
+        "waits",
+    )
+
+    def __init__(
+        self,
+        answered: "Callable[[Waiter, Answer], None]",
+        client: Client,
+        database: int,
+        definition: Definition,
+        args: Args,
+    ) -> None:
+        self._answered = answered
+        self.client = client
+        self.database = database
+        self.definition = definition
+        self.args = args
+        waits = definition.waits
+        assert waits is not None, "the caller has checked this"
+        self.waits = waits
+        self.reads = definition.kind is Kind.READ
+        """It takes no element away from other clients."""
+        keys = args[1:2] if waits.only is None else keys_of(definition, args)
+        self.keys = [(database, key) for key in (keys if len(keys) == 1 else dict.fromkeys(keys))]
+        self.keys_bytes = sum([len(key) + KEY_BYTES for _, key in self.keys])
+        self.queue: QueueName = waits.type, b"" if waits.queue is None else waits.queue(args)
+        self.reply = Deferred()
+        self.waited = False
+        """It has found nothing so far."""
+        self.tried = False
+        """A try, or the last look, is under way."""
+        self.tried_key: bytes | None = None
+        """The key of this try. None: all keys."""
+        self.late = False
+        """The time is over."""
+        self.tried_late = False
+        """What is under way began when the time was over."""
+        self.looks = False
+        """It is the last look: a read that only brings the own state up to date."""
+        self.ending: Reply | None = None
+        """From CLIENT UNBLOCK: the reply if the try that is under way finds nothing."""
+        self.timer: asyncio.TimerHandle | None = None
+
+    def command_for(self, key: bytes) -> Args:
+        """Return the command that finds what is in one of the keys."""
+        only = self.waits.only
+        return self.args if only is None else only(self.args, key)
+
+    def answer(self, answer: Answer) -> None:
+        """Take the reply to a try."""
+        self._answered(self, answer)
+
+    def abort(self) -> None:
+        """Do nothing: `answer` has raised, because the connection of the client is broken."""
