@@ -110,6 +110,7 @@ MODULES: Final = (
     "respraft/server/deferred.py",
     "respraft/server/effects.py",
     "respraft/server/error_counts.py",
+    "respraft/server/pushes.py",
     "respraft/server/request_queue.py",
     "respraft/server/server.py",
     "respraft/server/transaction.py",

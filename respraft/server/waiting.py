@@ -18,7 +18,6 @@ through the log, or through a read barrier if it only reads. If a try finds noth
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice
 from typing import Final, Protocol
 
 from respraft.commands.definition import ALL_BUT_LAST, Args, Definition
@@ -30,23 +29,19 @@ from respraft.commands.effects import (
     SORTED_SET_EVENT,
     STREAM_EVENT,
 )
-from respraft.commands.transactions import NAME as TRANSACTION
-from respraft.commands.transactions import decode_transaction
-from respraft.commands.users import attributed, original, refuse
-from respraft.keyspace.record import LIST, SORTED_SET, STREAM
+from respraft.commands.users import attributed, refuse
+from respraft.keyspace.record import STREAM
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError, wrong_type
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
+from respraft.server.pushes import add_push, pushes_of
 from respraft.server.waiter import Name, QueueName, Waiter
 
 KINDS: Final = GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED
 """Effects after which a waiting command may find something."""
-
-PUSHES: Final = {b"LPUSH": LIST, b"RPUSH": LIST, b"ZADD": SORTED_SET}
-"""Commands that bring their own try, with the type of their key."""
 
 KEYS_MAX: Final = 10_000
 """Keys that one client can wait for."""
@@ -199,24 +194,24 @@ class WaitingRoom:
         push has been executed."""
         if not self._queues or isinstance(group.client, Waiter):
             return
+        pushes = pushes_of(group)
         first: Name | None = None
-        for database, args in _commands_of(group):
-            words = original(args)
-            kind = PUSHES.get(words[0].upper())
-            if kind is not None and (name := (database, words[1])) in self._queues:
-                first = first or name
-                self._try_with_push(name, kind, is_first=name == first)
-
-    def _try_with_push(self, name: Name, kind: int, *, is_first: bool) -> None:
-        if self._owner.type_of(*name) not in (0, kind):
-            return  # The push will fail.
-        queue = self._queues[name].get((kind, b""), {})
-        for waiter in islice(queue, TRIES_MAX):
-            if not waiter.tried:
-                # Otherwise the first key of the group may have something left for this client.
-                if is_first or len(waiter.keys) == 1:
+        steps = 0
+        for name, kind in pushes:  # The list grows, because a try of BLMOVE is a push, too.
+            queues = self._queues.get(name)
+            if queues is None or self._owner.type_of(*name) not in (0, kind):
+                continue
+            first = first or name
+            for queue in queues.values():
+                steps += 1
+                if steps > TRIES_MAX:
+                    return
+                waiter = _next_taker(queue, kind)
+                # A client with several keys may get what is left in the first key of the group.
+                if waiter is not None and (name == first or len(waiter.keys) == 1):
                     self._try_for(waiter, name[1])
-                return
+                    if waiter.waits.only is None:
+                        add_push(pushes, waiter.database, waiter.args)
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Try clients for whose keys something has happened."""
@@ -422,6 +417,16 @@ class WaitingRoom:
         waiter.reply.resolve(reply)
 
 
+def _next_taker(queue: dict[Waiter, None], kind: int) -> Waiter | None:
+    """Return the first client of a queue that is not tried yet, if it takes elements of this type."""
+    for place, waiter in enumerate(queue):
+        if waiter.reads or waiter.waits.type != kind or place == TRIES_MAX:
+            break
+        if not waiter.tried:
+            return waiter
+    return None
+
+
 def _commands_for(name: Name, waiters: list[Waiter]) -> Iterator[tuple[int, Args]]:
     """Yield the commands of clients for one key. A rehearsal often needs only the first ones."""
     for waiter in waiters:
@@ -433,13 +438,3 @@ def _refusal(waiter: Waiter) -> ReplyError | None:
     definition = waiter.definition
     denial = waiter.client.user.denial(definition, waiter.args) if waiter.reads else None
     return None if denial is None else refuse(definition, denial)
-
-
-def _commands_of(group: CommandGroup) -> Iterator[tuple[int, Args]]:
-    """Yield the writes of a group with their databases, also those inside transactions."""
-    for args in group.writes:
-        if args[0] == TRANSACTION:
-            transaction = decode_transaction(args)
-            yield from zip(transaction.databases, transaction.commands, strict=True)
-        else:
-            yield group.database, args

@@ -169,6 +169,25 @@ def test_a_client_gets_what_the_first_of_several_pushes_leaves_for_it() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("waits", "push"),
+    [
+        (["BLMOVE a b LEFT LEFT 0", "BRPOPLPUSH b c 0", "BLPOP c 0"], "RPUSH a 1"),
+        ([f"XREADGROUP GROUP {group} me BLOCK 0 STREAMS s >" for group in "gh"], "XADD s * a b"),
+    ],
+)
+def test_a_push_brings_tries_for_all_clients_that_get_its_element(waits: list[str], push: str) -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM", "XGROUP CREATE s h $")
+    replies = [node.wait(line) for line in waits]
+    node.stands_still = True
+    node.push(push)
+    assert node.tries == 1 + len(waits)
+    node.stands_still = False
+    node.finish()
+    assert not any(is_nil(reply.reply) for reply in replies)
+
+
 def test_a_push_that_fails_brings_no_try() -> None:
     node = Node()
     reply = node.wait("BLMOVE a b LEFT LEFT 0")
