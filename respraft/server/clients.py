@@ -34,7 +34,7 @@ from respraft.server.client_socket import ClientSocket, Owner
 from respraft.server.deferred import Deferred
 from respraft.server.gate import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.local import pubsub
-from respraft.server.local.view import Ask, LocalReply, NoReply, Then
+from respraft.server.local.view import Ask, LocalReply, NoReply
 from respraft.server.request_queue import RequestQueue
 from respraft.server.tracking import Tracking
 from respraft.server.transaction import Transaction, Watch
@@ -92,7 +92,7 @@ class ClientConnection(ClientSocket):
         self._asked_as = self.user
         """The user when the group in flight was checked. Another object now: the rules have changed."""
         self.tracking: Tracking | None = None
-        self._then: Then | None = None  # Makes the reply to a LOCAL command.
+        self._ask: Ask | None = None  # What the LOCAL command in flight waits for.
         self._submitted = 0  # Number of commands in the group in flight.
         self._group: CommandGroup | None = None  # The last one. None: a later command needed no group.
         self._limits = limits
@@ -144,17 +144,8 @@ class ClientConnection(ClientSocket):
         if not self._authenticated:
             check = owner.gate.check
         elif self.protocol == RESP2 and (owner.subscriptions.has(self) or self in owner.history):
-            check = partial(self._check_subscriber, check)
+            check = partial(pubsub.check_subscriber, check)
         return owner.pause.check(self, check) if owner.pause.active else check
-
-    def _check_subscriber(
-        self, check: Callable[[Command], Definition | ReplyError], args: Command
-    ) -> Definition | ReplyError:
-        """In RESP2 messages look like replies, so a subscriber may only send few commands."""
-        definition = check(args)
-        if isinstance(definition, ReplyError) or definition.name in pubsub.ALLOWED:
-            return definition
-        return pubsub.PING if definition.name == pubsub.PING.name else pubsub.refuse(args[0])
 
     def hold(self) -> None:
         """Allow only what `Gate` allows, until the client has logged in."""
@@ -384,20 +375,26 @@ class ClientConnection(ClientSocket):
             reply = self._owner.execute_local(self, args, definition)
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()
+        return self._conclude(reply)
+
+    def _conclude(self, reply: LocalReply) -> bytes | None:
+        """Return the bytes of the reply to a LOCAL command. None: the command waits for something first."""
+        while isinstance(reply, Ask):
+            refusal = None
+            if reply.awaited is None:
+                reads = [(len(reply.writes), read) for read in reply.reads]
+                size = sum([len(word) for args in (*reply.writes, *reply.reads) for word in args])
+                refusal = self._submit(CommandGroup(self, self.database, list(reply.writes), reads, size), 1)
+            else:
+                self._await(reply.awaited)
+            if refusal is None:
+                self._ask = reply
+                return None
+            reply = reply.refused(refusal)
         if isinstance(reply, Deferred):
             self._await(reply)
             return None
-        if isinstance(reply, NoReply):
-            return b""
-        if isinstance(reply, Ask):
-            reads = [(len(reply.writes), read) for read in reply.reads]
-            group = CommandGroup(self, self.database, list(reply.writes), reads, sum(map(len, args)))
-            refusal = self._submit(group, 1)
-            if refusal is None:
-                self._then = reply.then
-                return None
-            reply = refusal
-        return self._encode([reply])
+        return b"" if isinstance(reply, NoReply) else self._encode([reply])
 
     def _await(self, reply: Deferred) -> None:
         """Answer the client when a reply is there."""
@@ -417,30 +414,24 @@ class ClientConnection(ClientSocket):
             return
         if self.tracking is not None:
             self._owner.tracking.answered(self, answer)
-        then, self._then = self._then, None
+        ask, self._ask = self._ask, None
         replies = answer.replies
-        ran = len(replies)
         if len(replies) == 1 and replies[0] is WRITES:
             assert self._group is not None, "this is the reply to it"
             self.run_again(original(self._group.reads[0][1]))
             return
-        group = self._group
-        refusal = answer.refusal
-        if self.user is not self._asked_as and then is None and group is not None and refusal is None:
-            replies = still_allowed(group, replies, self._queue.check)
-        if refusal is not None:
-            error = self._owner.refusal_error(refusal)
-            replies = [*replies, *[error] * (answer.count - len(replies))] if then is None else [error]
-        elif then is not None:
-            try:
-                reply = then(replies)
-            except ReplyError as refused:
-                reply = refused
-            if isinstance(reply, Deferred):
-                self._await(reply)
-                return
-            replies = [reply]
-        data = b"" if replies and replies[0] is _GONE else self._encode(replies, ran)
+        error = None if answer.refusal is None else self._owner.refusal_error(answer.refusal)
+        if ask is not None:
+            data = self._conclude(ask.answered(replies) if error is None else ask.refused(error))
+            self.renew_check()
+        elif error is not None:
+            data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
+        elif self.user is not self._asked_as and self._group is not None:
+            data = self._encode(still_allowed(self._group, replies, self._queue.check))
+        else:
+            data = b"" if replies and replies[0] is _GONE else self._encode(replies)
+        if data is None:
+            return
         unrun = answer.unrun
         if unrun:  # These reads would have been too much work at once. Submit them again.
             self._queue.put_back(unrun)

@@ -18,6 +18,8 @@ from typing import Any, Final
 
 from respraft.commands.effect import Effect
 from respraft.node.interface import EffectReceiver
+from respraft.resp.replies import OK
+from respraft.server.deferred import Deferred
 
 QUEUED_MAX: Final = 100_000
 """If more effects than this wait, they are dropped and listeners are told. They take about 30 MB."""
@@ -46,6 +48,8 @@ class EffectQueue:
         """Gets all effects of a turn at once, before they are queued."""
         self._listeners: dict[EffectReceiver, int] = {}
         self._queue: deque[Effect] = deque()
+        self._queued_total = 0
+        self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
         self._missed = False  # True: listeners must be told that effects were lost.
         self._scheduled = False
 
@@ -71,6 +75,7 @@ class EffectQueue:
             )
             self.on_effects_missed()
         self._queue.extend(effects)
+        self._queued_total += len(effects)
         self._schedule()
 
     def on_effects_missed(self) -> None:
@@ -87,6 +92,16 @@ class EffectQueue:
         if 0 < len(self._queue) <= PORTION and not self._missed:
             self._deliver_portion()
 
+    def when_delivered(self) -> Deferred:
+        """Return a reply that comes when listeners have all effects up to those of the present turn."""
+        done = Deferred()
+        self._call_soon(lambda: self._mark(done))
+        return done
+
+    def _mark(self, done: Deferred) -> None:
+        self._marks.append((self._queued_total, done))
+        self._schedule()
+
     def _schedule(self) -> None:
         if not self._scheduled:
             self._scheduled = True
@@ -99,6 +114,8 @@ class EffectQueue:
             for listener in list(self._listeners):
                 listener.on_effects_missed()
         self._deliver_portion()
+        while self._marks and self._marks[0][0] <= self._queued_total - len(self._queue):
+            self._marks.popleft()[1].resolve(OK)
         if self._queue:
             self._schedule()
 

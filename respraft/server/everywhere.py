@@ -43,10 +43,7 @@ def client_id(number: int, node_id: NodeId) -> int:
 class _Question:
     """A command of a client, which other nodes run."""
 
-    def __init__(
-        self, client: object, args: Args, peers: set[NodeId], make_reply: Callable[[list[Part]], Reply]
-    ) -> None:
-        self.client = client
+    def __init__(self, args: Args, peers: set[NodeId], make_reply: Callable[[list[Part]], Reply]) -> None:
         self.args = args
         self.peers = peers  # Have not answered yet.
         self.parts: list[Part] = []
@@ -83,29 +80,21 @@ class Everywhere(NoticeReceiver):
         self._questions: dict[int, _Question] = {}
         self._last = 0
 
-    def ask(self, client: object, args: Args, make_reply: Callable[[list[Part]], Reply]) -> Reply | Deferred:
+    def ask(self, args: Args, make_reply: Callable[[list[Part]], Reply]) -> Reply | Deferred:
         """Let all other nodes run a command.
 
         Args:
-            client: The connection that waits for the reply.
             args: The command. It has been checked.
             make_reply: Gets what the other nodes reply, and returns the reply to the client.
         """
         if not self._peers or not self._understood():
             return make_reply([])
         self._last += 1
-        question = self._questions[self._last] = _Question(client, args, set(self._peers), make_reply)
+        question = self._questions[self._last] = _Question(args, set(self._peers), make_reply)
         for peer in self._peers:
             self._tell(peer, _encode((QUESTION, self._last, 0, args)))
         self._loop.call_later(WAIT_S, self._finish, self._last)
         return question.reply
-
-    def hurry(self, client: object) -> bool:
-        """Reply to a client with what has arrived. Return whether it waits."""
-        numbers = [number for number, each in self._questions.items() if each.client is client]
-        for number in numbers:
-            self._finish(number)
-        return bool(numbers)
 
     # -- NoticeReceiver ------------------------------------------------------------------------------
 

@@ -328,15 +328,11 @@ class Server(Connections):
 
     def unblock(self, client: Client, error: ReplyError | None) -> bool:
         """End the wait of a client for a key or for other nodes."""
-        if error is None and self.everywhere.hurry(client):
-            return True
         return self.waiting.unblock(client, error) or self.copies.unblock(client, error)
 
-    def ask_others(
-        self, client: ClientView, args: Command, make_reply: Callable[[list[Part]], Reply]
-    ) -> Reply | Deferred:
+    def ask_others(self, args: Command, make_reply: Callable[[list[Part]], Reply]) -> Reply | Deferred:
         """Let the other nodes run CLIENT LIST, KILL or UNBLOCK."""
-        return self.everywhere.ask(client, args, make_reply)
+        return self.everywhere.ask(args, make_reply)
 
     def wait_for_copies(
         self, client: ClientView, count: int, timeout_ms: int, make_reply: Callable[[int], Reply]

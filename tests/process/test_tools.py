@@ -67,3 +67,10 @@ def test_clients_of_other_nodes_are_listed_unblocked_and_closed(shared_cluster: 
         assert connection.read_response() is None
         assert client.client_kill_filter(_id=str(number)) == 1
         assert client.client_list(client_id=[str(number)]) == []
+
+
+def test_a_transaction_counts_the_clients_that_it_closes_on_other_nodes(shared_cluster: Cluster) -> None:
+    with shared_cluster.client(1) as client, shared_cluster.client(2) as other:
+        transaction = client.pipeline()
+        transaction.client_kill_filter(_id=str(other.client_id()))
+        assert transaction.execute() == [1]

@@ -41,7 +41,7 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         by_id = len(args) > 3 and args[2].lower() == b"id"
         return Verbatim("txt", b"".join(_by_id(lines, args[3:]) if by_id else lines))
 
-    return server.ask_others(client, args, finish)
+    return server.ask_others(args, finish)
 
 
 @command("CLIENT|KILL", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
@@ -58,7 +58,7 @@ def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
     # Two clients on one machine can have the same address, if they are connected to different nodes.
     names_one = len(args) == 3 or b"id" in filters or b"addr" in filters
-    return finish([]) if killed and names_one else server.ask_others(client, args, finish)
+    return finish([]) if killed and names_one else server.ask_others(args, finish)
 
 
 @command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
@@ -66,7 +66,7 @@ def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """End the wait of another connection, as if its time were over, or with an error."""
     if len(args) > 4:
         raise wrong_subcommand("CLIENT", args[1])
-    return 1 if _unblock(server, args) else server.ask_others(client, args, _sum)
+    return 1 if _unblock(server, args) else server.ask_others(args, _sum)
 
 
 def run_for_others(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:

@@ -21,6 +21,7 @@ from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import RESP2, Encoded, Push, Reply, Several, encode_all
 from respraft.server.deferred import Deferred
 from respraft.server.local.view import ClientView, ServerView
+from respraft.server.pausing import Check
 from respraft.server.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names
 
 _FLAGS = PUBSUB | NO_SCRIPT | LOADING | STALE
@@ -131,9 +132,14 @@ ALLOWED = frozenset(
 """Commands that a subscriber may send in RESP2, besides PING."""
 
 
-def refuse(name: bytes) -> ReplyError:
-    """Return the error for another command."""
-    text = name.decode("utf-8", "replace").lower()
+def check_subscriber(check: Check, args: Args) -> Definition | ReplyError:
+    """Check a command of a subscriber. In RESP2 messages look like replies, so few commands are allowed."""
+    definition = check(args)
+    if isinstance(definition, ReplyError) or definition.name in ALLOWED:
+        return definition
+    if definition.name == PING.name:
+        return PING
+    text = args[0].decode("utf-8", "replace").lower()
     return ReplyError(
         "ERR",
         f"Can't execute '{text}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed "

@@ -5,7 +5,7 @@ one command. If none of them writes, they are one read. Local commands run after
 node.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from respraft.commands.definition import (
@@ -22,7 +22,7 @@ from respraft.commands.definition import (
 from respraft.commands.transactions import encode_transaction
 from respraft.commands.users import all_attributed
 from respraft.resp.errors import ReplyError, wrong_arity
-from respraft.resp.replies import NULL_ARRAY, OK, Reply, SimpleString
+from respraft.resp.replies import NULL_ARRAY, OK, Reply
 from respraft.server.deferred import Deferred
 from respraft.server.local.view import Ask, ClientView, LocalReply, NoReply, ServerView
 from respraft.server.transaction import WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
@@ -59,8 +59,19 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("EXECABORT", f"Transaction discarded because of: {reason}")
     if transaction is None:
         raise ReplyError("ERR", "EXEC without MULTI")
+    run = partial(_run, server, client, transaction)
+    if 0 not in client.watch.revisions.values():
+        return run(OK)
+    # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
+    return _after(Ask(lambda _replies: server.effects.when_delivered()), run)
+
+
+def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:
+    """Submit a transaction, unless `caught_up` is an error."""
     watch = client.watch
     server.unwatch(client)
+    if isinstance(caught_up, ReplyError):
+        return caught_up
     if transaction.failed:
         raise ReplyError("EXECABORT", "Transaction discarded because of previous errors.")
     if watch.changed:
@@ -97,28 +108,57 @@ def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
 
 def _finish(
     server: ServerView, client: ClientView, transaction: Transaction, replies: Sequence[Reply]
-) -> Reply:
+) -> LocalReply:
     """Run the local commands of a transaction, and put their replies among the others."""
     [result] = replies
     if not isinstance(result, list) or not transaction.local:
         return result  # All replies, or a refusal, or NULL_ARRAY.
     others = iter(result)
     local = dict(transaction.local)
-    return [
-        _run_local(server, client, local[position]) if position in local else next(others)
-        for position in range(transaction.count)
-    ]
+    merged = [None if position in local else next(others) for position in range(transaction.count)]
+    return _fill(server, client, merged, iter(transaction.local))
 
 
-def _run_local(server: ServerView, client: ClientView, args: Args) -> Reply:
+def _fill(
+    server: ServerView, client: ClientView, replies: list[Reply], local: Iterator[tuple[int, Args]]
+) -> LocalReply:
+    """Run local commands one after the other, and put each reply at its position."""
+
+    def resume(position: int, reply: Reply) -> LocalReply:
+        replies[position] = reply
+        return _fill(server, client, replies, local)
+
+    for position, args in local:
+        reply = _run_local(server, client, args)
+        assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
+        if isinstance(reply, Ask | Deferred):
+            return _after(reply, partial(resume, position))
+        replies[position] = reply
+    return replies
+
+
+def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     definition = server.accounts.check_for(client, at_exec=True)(args)  # The rules may have changed.
     if isinstance(definition, ReplyError):
         return definition
     reply = server.execute_local(client, args, definition)
-    if isinstance(reply, Ask):  # Nothing has been done yet.
-        return ReplyError("ERR", "this command needs the whole cluster. Send it outside of a transaction")
     if isinstance(reply, Deferred):
         server.unblock(client, None)  # WAIT does not wait inside of a transaction.
-        return reply.reply if reply.resolved else SimpleString("begun, and not done yet")
-    assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
+        return reply.reply if reply.resolved else reply
     return reply
+
+
+def _after(first: LocalReply, then: Callable[[Reply], LocalReply]) -> LocalReply:
+    """Wait for the final reply of `first`, which may be a refusal. Continue with `then`."""
+    assert not isinstance(first, NoReply), "a command that waits has a reply"
+    if isinstance(first, Deferred):
+        return Ask(lambda replies: then(replies[0]), awaited=first)
+    if not isinstance(first, Ask):
+        return then(first)
+    return Ask(
+        lambda replies: _after(first.answered(replies), then),
+        writes=first.writes,
+        reads=first.reads,
+        awaited=first.awaited,
+        refused=lambda error: _after(first.refused(error), then),
+    )

@@ -20,6 +20,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.accounts import Accounts
 from respraft.server.deferred import Deferred
+from respraft.server.effects import EffectQueue
 from respraft.server.error_counts import ErrorCounts
 from respraft.server.event_log import EventLog
 from respraft.server.history import History
@@ -50,27 +51,36 @@ NO_REPLY: Final = NoReply()
 class Ask:
     """A local command needs replies of other commands first, for instance EXEC.
 
-    The connection submits these commands as one group. Its reply is what `then` returns or raises for their
-    replies, or the refusal of the group. Without commands, the connection only waits until the node's state
-    is not old.
+    The connection submits these commands as one group. It continues with what `then` returns or raises for
+    their replies, or with what `refused` returns for the refusal of the group. Without commands, the
+    connection only waits until the node's state is not old. With `awaited`, the connection submits nothing,
+    and `then` gets that reply.
     """
 
-    __slots__ = ("reads", "then", "writes")
+    __slots__ = ("awaited", "reads", "refused", "then", "writes")
 
     def __init__(
         self,
-        then: "Then",
+        then: "Callable[[Sequence[Reply]], LocalReply]",
         *,
         writes: Sequence[Args] = (),
         reads: Sequence[Args] = (),
+        awaited: Deferred | None = None,
+        refused: "Callable[[ReplyError], LocalReply]" = lambda error: error,
     ) -> None:
         self.then = then
         self.writes = writes
         self.reads = reads
+        self.awaited = awaited
+        self.refused = refused
 
+    def answered(self, replies: Sequence[Reply]) -> "LocalReply":
+        """Return what `then` returns or raises."""
+        try:
+            return self.then(replies)
+        except ReplyError as error:
+            return error
 
-Then: TypeAlias = Callable[[Sequence[Reply]], Reply | Deferred]
-"""Makes the reply to a local command of the replies that it has asked for."""
 
 LocalReply: TypeAlias = Reply | NoReply | Deferred | Ask
 """What the function of a local command returns."""
@@ -360,9 +370,7 @@ class ServerView(Protocol):
         """Wait until so many other nodes have all writes that this node has applied (`server/copies.py`)."""
         ...
 
-    def ask_others(
-        self, client: ClientView, args: Args, make_reply: Callable[[list[int | bytes]], Reply]
-    ) -> Reply | Deferred:
+    def ask_others(self, args: Args, make_reply: Callable[[list[int | bytes]], Reply]) -> Reply | Deferred:
         """Let the other nodes run CLIENT LIST, KILL or UNBLOCK (`server/everywhere.py`).
 
         `make_reply` gets what they reply.
@@ -371,6 +379,11 @@ class ServerView(Protocol):
 
     def when_all_know(self, reply: Reply) -> Reply | Deferred:
         """Return a reply when all connected nodes have applied what this node has applied."""
+        ...
+
+    @property
+    def effects(self) -> EffectQueue:
+        """Delivers the effects of commands."""
         ...
 
     def unwatch(self, client: ClientView) -> None:

@@ -109,3 +109,13 @@ def test_very_many_effects_do_not_hold_up_clients() -> None:
     assert listener.got == []
     loop.end_pass()
     assert len(listener.got) == PORTION
+
+
+def test_a_command_can_wait_for_the_effects_of_its_turn() -> None:
+    loop, listener = Loop(), Listener()
+    loop.queue.listen(listener, GENERIC_EVENT)
+    loop.queue.when_delivered().when_resolved(lambda _reply: listener.got.append("reply"))
+    loop.queue.on_effects([effect()] * 3 * PORTION)
+    for _ in range(3):
+        loop.end_pass()
+    assert listener.got.index("reply") == 3 * PORTION

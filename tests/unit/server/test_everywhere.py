@@ -97,7 +97,7 @@ def test_unblock_ends_the_wait_of_a_client_of_another_node() -> None:
     assert str(cluster.nodes[3].blocked[2003]) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
-@pytest.mark.parametrize("end", ["time", "link", "transaction"])
+@pytest.mark.parametrize("end", ["time", "link"])
 def test_a_node_that_stands_still_is_left_out(end: str) -> None:
     cluster = Cluster()
     cluster.nodes[3].hangs = True
@@ -106,14 +106,11 @@ def test_a_node_that_stands_still_is_left_out(end: str) -> None:
     assert isinstance(reply, Deferred)
     if end == "time":
         cluster.timers.sleep(WAIT_S)
-    elif end == "link":
-        node.everywhere.link_down(3)
     else:
-        assert node.everywhere.hurry(node.caller)
+        node.everywhere.link_down(3)
     assert reply.resolved
     assert isinstance(reply.reply, Verbatim)
     assert len(reply.reply.text.splitlines()) == 6
-    assert not node.everywhere.hurry(node.caller)
 
 
 def test_a_notice_without_sense_is_refused() -> None:

@@ -271,6 +271,7 @@ class FakeServer:
     blocked: dict[int, Reply] = field(default_factory=dict)
     accounts: Accounts = field(default_factory=make_accounts)
     errors: ErrorCounts = field(default_factory=ErrorCounts)
+    effects: EffectQueue = field(default_factory=make_effects)
     slow_log: SlowLog = field(default_factory=lambda: SlowLog(Meter(), lambda: CONFIG.client, lambda: 1.5))
     pause: FakePause = field(default_factory=FakePause)
     monitors: Monitors = field(
@@ -332,7 +333,7 @@ class FakeServer:
         return Deferred()
 
     def ask_others(
-        self, client: ClientView, args: list[bytes], make_reply: Callable[[list[int | bytes]], Reply]
+        self, args: list[bytes], make_reply: Callable[[list[int | bytes]], Reply]
     ) -> Reply | Deferred:
         return make_reply(self.others)
 
@@ -431,7 +432,7 @@ class FakeServer:
     def wire_words(self, words: list[bytes]) -> bytes:
         """Execute a command whose words may be empty, and return the bytes of the reply."""
         reply = self.run_words(words)
-        if isinstance(reply, Ask):
+        while isinstance(reply, Ask):
             reply = reply.then(
                 [*map(self.keyspace.apply, reply.writes), *map(self.keyspace.run, reply.reads)]
             )

@@ -16,7 +16,6 @@ from respraft.resp.replies import OK, encode
 from respraft.server.history import SETTING
 from respraft.server.key_events import SETTING as KEY_EVENTS
 from respraft.server.local.view import Ask
-from respraft.server.transaction import Transaction
 from tests.unit.commands.redis_server import RedisServer
 from tests.unit.server.local.fakes import STATUS, FakeServer
 
@@ -194,18 +193,6 @@ def test_without_a_leader_config_get_returns_what_the_node_knows() -> None:
     assert server.run(b"CONFIG GET set-max-intset-entries") == {b"set-max-intset-entries": b"512"}
 
 
-def test_inside_multi_only_settings_of_the_node_can_change() -> None:
-    server = FakeServer()
-    server.caller.transaction = transaction = Transaction(0)
-    for line in (b"CONFIG SET timeout 7", b"CONFIG SET set-max-intset-entries 3"):
-        transaction.add(server.table.named(b"config|set"), line.split())  # type: ignore[arg-type]
-    changed, refused = server.run(b"EXEC")  # type: ignore[misc]
-    assert changed == OK
-    assert isinstance(refused, ReplyError)
-    assert server.node_config.client.idle_timeout_s == 7
-    assert server.settings()["set-max-intset-entries"] == 512
-
-
 def test_a_node_without_a_keyspace_has_no_replicated_settings() -> None:
     class Library(FakeServer):
         def settings(self) -> dict[str, int]:
@@ -220,3 +207,15 @@ def test_resetstat_lets_the_counters_of_info_begin_at_zero() -> None:
     assert b"total_commands_processed:99\r\n" in server.wire(b"INFO stats")
     assert server.wire(b"CONFIG RESETSTAT") == b"+OK\r\n"
     assert b"total_commands_processed:0\r\n" in server.wire(b"INFO stats")
+
+
+def test_a_refused_change_in_a_transaction_leaves_the_other_replies() -> None:
+    server, refusal = FakeServer(), ReplyError("CLUSTERDOWN", "No raft leader")
+    server.run(b"MULTI")
+    definition = server.table.named(b"config|set")
+    assert server.caller.transaction is not None and definition is not None
+    for change in (b"timeout 5", b"set-max-intset-entries 5", b"timeout 6"):
+        server.caller.transaction.add(definition, [b"CONFIG", b"SET", *change.split()])
+    asked = server.run(b"EXEC")
+    assert isinstance(asked, Ask)
+    assert asked.refused(refusal) == [OK, refusal, OK]

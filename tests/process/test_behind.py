@@ -1,0 +1,31 @@
+"""A node that is behind the others gives its clients the same guarantees."""
+
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from tests.process.cluster import Cluster
+from tests.process.ports import LOOPBACK
+from tests.process.wire import Connection
+
+
+@pytest.fixture
+def connection(steady_cluster: Cluster) -> Iterator[Connection]:
+    """A client of the first follower."""
+    port = steady_cluster.nodes[steady_cluster.followers()[0]].client_port
+    with socket.create_connection((LOOPBACK, port)) as stream:
+        yield Connection(stream)
+
+
+def test_exec_fails_if_an_absent_key_came_and_went(steady_cluster: Cluster, connection: Connection) -> None:
+    leader, follower = steady_cluster.leader(), steady_cluster.followers()[0]
+    connection.send("WATCH absent | MULTI | SET key 1")
+    assert [connection.read() for _ in range(3)] == [b"OK", b"OK", b"QUEUED"]
+    steady_cluster.pause(follower)
+    with steady_cluster.client(leader) as client:
+        client.set("absent", 1)
+        client.delete("absent")
+    connection.send("EXEC")
+    steady_cluster.resume(follower)
+    assert connection.read() is None
