@@ -76,9 +76,11 @@ class Client(Protocol):
 class _Watch:
     """What a client watches, and how far it is."""
 
-    __slots__ = ("matcher", "pattern", "position")
+    __slots__ = ("known", "matcher", "pattern", "position")
 
-    def __init__(self, pattern: bytes, position: int) -> None:
+    def __init__(self, pattern: bytes, position: int, known: int) -> None:
+        self.known = known
+        """The client knew all changes up to this revision when it began."""
         self.pattern = pattern
         self.matcher = PatternMatcher(pattern)
         self.position = position
@@ -130,8 +132,8 @@ class History(EffectReceiver):
         Raises:
             ReplyError: Changes that the client does not know are forgotten.
         """
+        self._follow_setting()  # The first RAFT.WATCH has just changed it.
         newest = self.newest
-        position = self._base + len(self._changes)
         if after is not None and after < newest:
             if after + 1 < self._known_from:
                 raise ReplyError(
@@ -139,9 +141,8 @@ class History(EffectReceiver):
                     f"this node knows all changes after revision {self._known_from - 1}, and none before. "
                     "Read the keys, then watch from there",
                 )
-            position = self._base + bisect_right(self._changes, after, key=attrgetter("revision"))
             newest = after
-        self._watches[client] = _Watch(pattern, position)
+        self._watches[client] = _Watch(pattern, self._position_after(newest), newest)
         self._schedule(0.0)
         return newest
 
@@ -167,8 +168,9 @@ class History(EffectReceiver):
         another one, too."""
         self._follow_setting()
         self._begin_anew()
-        for client in list(self._watches):
-            client.abort()
+
+    def _position_after(self, revision: int) -> int:
+        return self._base + bisect_right(self._changes, revision, key=attrgetter("revision"))
 
     def _follow_setting(self) -> None:
         remembers = self._revisions_max() > 0
@@ -181,6 +183,8 @@ class History(EffectReceiver):
         self._base += len(self._changes)
         self._changes = []
         self._known_from = self._applied_index() + 1 << PLACE_BITS
+        for client in list(self._watches):
+            client.abort()
 
     def _record(self, effects: Sequence[Any]) -> None:
         """Remember the changes of a run. They come whole, so that no revision is split."""
@@ -224,6 +228,10 @@ class History(EffectReceiver):
                 continue
             elif client.output_bytes > UNREAD_BYTES_MAX:
                 waits = True
+            elif self._changes[watch.position - self._base].revision <= watch.known:
+                # The effects of a turn come after its replies, so `watch` has not seen these changes.
+                watch.position = self._position_after(watch.known)
+                behind = True
             else:
                 user = None if client.user.may_do_all else client.user
                 name = watch.pattern, watch.position, client.protocol, user

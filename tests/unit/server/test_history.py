@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 from respraft.commands.access_rules import User, changed
 from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import PLACE_BITS, STRING_EVENT
+from respraft.commands.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
 from respraft.resp.replies import Push, encode
 from respraft.server import history as module
 from respraft.server.effects import EffectQueue
@@ -18,19 +18,25 @@ class Watcher(FakeClient):
     """A client that keeps what it gets."""
 
     pushed = b""
+    aborted = False
+
+    def abort(self) -> None:
+        self.aborted = True
 
     def push(self, data: bytes) -> None:
         self.pushed += data
 
 
-def new_history() -> tuple[History, EffectQueue, list[Callable[[], None]]]:
+def new_history(
+    revisions_max: Callable[[], int] = lambda: 1000,
+) -> tuple[History, EffectQueue, list[Callable[[], None]]]:
     """Return a history, the effects that it follows, and what it wants to run later."""
     passes: list[Callable[[], None]] = []
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
     history = History(
         effects,
         applied_index=lambda: 0,
-        revisions_max=lambda: 1000,
+        revisions_max=revisions_max,
         call_later=lambda _delay_s, call: passes.append(call),
     )
     return history, effects, passes
@@ -104,3 +110,33 @@ def test_clients_have_turns_and_miss_nothing() -> None:
             count += 1
     assert count > len(clients)
     assert [client.pushed for client in clients] == [b"".join(expected)] * len(clients)
+
+
+def test_a_client_does_not_get_again_what_the_node_has_just_caught_up_with() -> None:
+    """The node answers RAFT.WATCH before it has the effects of the same turn."""
+    history, effects, passes = new_history()
+    client, known = Watcher(1), history.newest
+    history.watch(client, b"*", known)
+    effects.on_effects([KeyEffect(STRING_EVENT, "set", b"k", 0, revision) for revision in (known, known + 1)])
+    while passes:
+        passes.pop(0)()
+    assert client.pushed == encode(Push([b"change", known + 1, [[b"set", 0, b"k"]]]), 2)
+
+
+def test_the_first_client_gets_the_change_right_behind_its_command() -> None:
+    settings, client = {"max": 0}, Watcher(1)
+    history, effects, passes = new_history(lambda: settings["max"])
+    settings["max"] = 1000  # The effect of this change is not delivered yet.
+    history.watch(client, b"*", None)
+    effects.on_effects([KeyEffect(STRING_EVENT, "set", b"k", 0, 1 << PLACE_BITS)])
+    passes.pop(0)()
+    assert client.pushed
+
+
+def test_clients_are_disconnected_when_the_history_is_turned_off() -> None:
+    settings, client = {"max": 1000}, Watcher(1)
+    history, _, _ = new_history(lambda: settings["max"])
+    history.watch(client, b"*", None)
+    settings["max"] = 0
+    history.on_effects([KeyEffect(SETTINGS_CHANGED, "config-set", b"", 0, 1 << PLACE_BITS)])
+    assert client.aborted
