@@ -21,6 +21,9 @@ from respraft.server.deferred import Deferred
 WAIT_S: Final = 1.0
 """How long to wait for the other nodes. One may stand still, though its link is up."""
 
+SHORT_IDS: Final = 1000
+"""If a node has a lower id, the ids of its clients end with it. Clients of other nodes have long ids."""
+
 QUESTION: Final = 0
 ANSWER: Final = 1
 
@@ -37,7 +40,7 @@ _decode: Final = msgspec.msgpack.Decoder(_Notice).decode
 
 def client_id(number: int, node_id: NodeId) -> int:
     """Return an id that no client of another node has: the client 7 of node 2 is 7002."""
-    return 1000 * number + node_id % 1000
+    return SHORT_IDS * number + node_id if node_id < SHORT_IDS else (node_id << 32) + number
 
 
 class _Question:

@@ -252,7 +252,9 @@ def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
         "lib-ver": client.lib_version.decode("ascii"),
         "tot-cmds": client.commands_total,
     }
-    return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode()
+    return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode(
+        "utf-8", "surrogateescape"
+    )
 
 
 def _command_name(server: ServerView, client: ClientView) -> str:

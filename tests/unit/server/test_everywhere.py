@@ -2,6 +2,7 @@
 
 import pytest
 
+from respraft.commands.access_rules import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.deferred import Deferred
@@ -61,7 +62,14 @@ class Cluster:
 
 def test_clients_of_different_nodes_have_different_ids() -> None:
     assert client_id(7, 2) == 7002
-    assert len({client_id(client, node) for client in range(1, 100) for node in range(1, 10)}) == 99 * 9
+    nodes = (1, 2, 999, 1000, 1001, 2001)
+    assert len({client_id(client, node) for client in range(1, 100) for node in nodes}) == 99 * len(nodes)
+
+
+def test_the_name_of_a_user_may_have_any_bytes() -> None:
+    cluster = Cluster()
+    cluster.nodes[2].caller.user = User(b"\xff")
+    assert len(cluster.ids(b"CLIENT LIST")) == 9
 
 
 def test_list_shows_the_clients_of_all_nodes() -> None:
