@@ -372,6 +372,8 @@ class ClientConnection(ClientSocket):
             reply: LocalReply = definition
         else:
             self.last_local = definition.name
+            if self.tracking is not None:
+                self._owner.tracking.runs_local(self, definition, args)
             reply = self._owner.execute_local(self, args, definition)
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()

@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-from respraft.commands.definition import CALLS, READONLY, Args, keys_of
+from respraft.commands.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
 from respraft.commands.table import CommandTable
@@ -23,6 +23,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server.effects import EffectQueue
+from respraft.server.transaction import HELD
 
 CHANNEL: Final = b"__redis__:invalidate"
 """In RESP2 another connection gets the invalidations, as messages of this channel."""
@@ -38,6 +39,9 @@ ALL_PREFIXES_MAX: Final = 200_000
 
 OWN_GROUPS: Final = 64
 """Groups of a client whose effects may still be under way. See `Tracking.own`."""
+
+_KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", HELD)
+"""After commands whose names begin like this, CLIENT CACHING still concerns the next command."""
 
 
 class Tracking:
@@ -71,7 +75,7 @@ class Tracking:
         self.no_loop = False
         """The client does not want to hear of its own changes."""
         self.group: CommandGroup | None = None
-        """The commands under way, if their keys count."""
+        """The commands under way."""
         self.own: deque[range] = deque(maxlen=OWN_GROUPS)
         """Revisions of the client's last groups of writes, for `no_loop`."""
         self.broken = False
@@ -82,7 +86,11 @@ class Client(Protocol):
     """A connection that tracks keys, or that gets the invalidations of another one."""
 
     protocol: int
+    database: int
     tracking: Tracking | None
+
+    @property
+    def id(self) -> int: ...
 
     def push(self, data: bytes) -> None: ...
 
@@ -110,7 +118,8 @@ class TrackingTable(EffectReceiver):
         self._find_client = find_client
         self._has_read = has_read
         self._clients: dict[Client, None] = {}
-        self._by_key: dict[bytes, dict[Client, None]] = {}
+        # For each key the ids of its readers, each with the revision behind the own writes that it has seen.
+        self._by_key: dict[bytes, dict[int, int]] = {}
         self._by_prefix: dict[bytes, dict[Client, None]] = {}  # Of broadcast mode.
         self._lengths: Counter[int] = Counter()  # How many of these prefixes have each length.
         self._prefixes_total = 0  # Of all clients together.
@@ -172,11 +181,28 @@ class TrackingTable(EffectReceiver):
         """Note which commands of a client are under way."""
         tracking = client.tracking
         assert tracking is not None, "the caller has checked this"
-        caching, tracking.caching = tracking.caching, False
-        counts = not (
-            tracking.broadcast or (tracking.opt_in and not caching) or (tracking.opt_out and caching)
-        )
-        tracking.group = group if counts or tracking.no_loop else None
+        tracking.group = group if group.count else None
+
+    def runs_local(self, client: Client, definition: Definition, args: Args) -> None:
+        """Note that a client runs a local command, or one that may wait for a key."""
+        assert client.tracking is not None, "the caller has checked this"
+        if definition.waits is not None:
+            self.submitted(client, CommandGroup(client, client.database, [], [(0, args)], 0))
+        elif not definition.name.startswith(_KEEP_CACHING):
+            client.tracking.caching = False
+
+    def replies_late(self, client: Client) -> None:
+        """Tell a client to drop its cache, behind the replies of this turn.
+
+        Some of these replies are from an earlier turn, so their keys may have changed.
+        """
+
+        def tell(_reply: object) -> None:
+            if client.tracking is not None:
+                self._tell(client, None)
+
+        if client.tracking is not None:
+            self._effects.when_delivered().when_resolved(tell)
 
     def answered(self, client: Client, answer: Answer) -> None:
         """Note which keys a client has read, and which revisions are its own."""
@@ -188,29 +214,36 @@ class TrackingTable(EffectReceiver):
         revision = (answer.index << PLACE_BITS) + answer.position
         if answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
-        for position, args in enumerate(group.writes):
-            self._remember(client, self._keys_read(args, revision + position))
-        for _, args in group.reads:
-            self._remember(client, self._keys_read(args, -id(args)))
+        if group.replies:
+            self.replies_late(client)
+        caching, tracking.caching = tracking.caching, False
+        if tracking.broadcast:
+            return
+        if not answer.index and tracking.own:
+            revision = tracking.own[-1].stop
+        # Each command with its origin (`_keys_read`), and with the number of writes that it has seen.
+        writes = [(args, revision + place, place + 1) for place, args in enumerate(group.writes)]
+        reads = [(args, -id(args), before) for before, args in group.reads]
+        commands = reads + writes if reads and not group.reads[0][0] else writes + reads
+        chosen = int(caching)  # CLIENT CACHING concerns the first command.
+        for args, origin, seen in commands[:chosen] if tracking.opt_in else commands[chosen:]:
+            for key in self._keys_read(args, origin):
+                readers = self._by_key.setdefault(key, {})
+                readers[client.id] = max(readers.get(client.id, 0), revision + seen)
+        self._forget_oldest()
 
     def _keys_read(self, args: Args, origin: int) -> list[bytes]:
         """Return the keys that a command has read. `origin` is that of a script; 0: it may have read."""
         if args[0] == TRANSACTION:
             return [key for each in decode_transaction(args).commands for key in self._keys_read(each, 0)]
         args = original(args)
-        definition = self._table.lookup(args[0])
-        if definition is None:
+        definition = self._table.check(args)
+        if isinstance(definition, ReplyError):
             return []
         reads = definition.flags & READONLY
         if definition.flags & CALLS:
             reads = not origin or self._has_read is None or self._has_read(origin)
         return keys_of(definition, args) if reads else []
-
-    def _remember(self, client: Client, keys: Iterable[bytes]) -> None:
-        by_key = self._by_key
-        for key in keys:
-            by_key.setdefault(key, {})[client] = None
-        self._forget_oldest()
 
     def limit(self, keys_max: int) -> None:
         """Remember so many keys at most; 0: any number."""
@@ -220,14 +253,17 @@ class TrackingTable(EffectReceiver):
     def _forget_oldest(self) -> None:
         """Forget keys above the limit. Their clients are told, as if the keys had changed."""
         while len(self._by_key) > self._keys_max > 0:
-            self._tell_readers(next(iter(self._by_key)), 0)
+            self._tell_readers(next(iter(self._by_key)), [0])
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Tell clients which keys have changed."""
         if any(effect.kind == DATABASE_CHANGED for effect in effects):
             self.on_effects_missed()
-        else:
-            self._tell_all({effect.key: effect.revision for effect in effects})
+            return
+        changed: dict[bytes, list[int]] = {}
+        for effect in effects:
+            changed.setdefault(effect.key, []).append(effect.revision)
+        self._tell_all(changed)
 
     def on_effects_missed(self) -> None:
         """Tell all clients that any key may have changed."""
@@ -235,17 +271,17 @@ class TrackingTable(EffectReceiver):
         for client in list(self._clients):
             self._tell(client, None)
 
-    def _tell_all(self, changed: dict[bytes, int]) -> None:
-        """Tell the clients of changed keys. The revision of the last change of each key is given."""
-        for key, revision in changed.items():
-            self._tell_readers(key, revision)
+    def _tell_all(self, changed: dict[bytes, list[int]]) -> None:
+        """Tell the clients of changed keys. Each key comes with the revisions of its changes."""
+        for key, revisions in changed.items():
+            self._tell_readers(key, revisions)
         for prefix, keys in self._with_prefixes(changed):
             encoded: dict[int, bytes] = {}
             for client in self._by_prefix[prefix]:
                 tracking = client.tracking
                 if tracking is None or not tracking.no_loop:
                     self._tell(client, keys, encoded)
-                elif news := [key for key in keys if not _is_own(tracking, changed[key])]:
+                elif news := [key for key in keys if not _are_own(tracking, changed[key])]:
                     self._tell(client, news)
 
     def _with_prefixes(self, keys: Iterable[bytes]) -> list[tuple[bytes, list[bytes]]]:
@@ -260,13 +296,17 @@ class TrackingTable(EffectReceiver):
                     found.setdefault(key[:length], []).append(key)
         return sorted(found.items())
 
-    def _tell_readers(self, key: bytes, revision: int) -> None:
+    def _tell_readers(self, key: bytes, revisions: list[int]) -> None:
         """Tell the clients that have read a key, and forget it."""
         encoded: dict[int, bytes] = {}
-        for client in self._by_key.pop(key, ()):
-            tracking = client.tracking
-            if tracking is not None and not (tracking.broadcast or _is_own(tracking, revision)):
+        for client_id, seen in self._by_key.pop(key, {}).items():
+            client = self._find_client(client_id)
+            if client is None or client.tracking is None or client.tracking.broadcast:
+                continue
+            if not _are_own(client.tracking, revisions):
                 self._tell(client, [key], encoded)
+            elif revisions[-1] < seen:  # The client has read the key behind its own change.
+                self._by_key.setdefault(key, {})[client_id] = seen
 
     def _tell(
         self, client: Client, keys: list[bytes] | None, encoded: dict[int, bytes] | None = None
@@ -301,5 +341,5 @@ def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:
     return (tracking.prefixes or (b"",)) if tracking is not None and tracking.broadcast else ()
 
 
-def _is_own(tracking: Tracking, revision: int) -> bool:
-    return tracking.no_loop and any(revision in revisions for revisions in tracking.own)
+def _are_own(tracking: Tracking, revisions: list[int]) -> bool:
+    return tracking.no_loop and all(any(each in own for own in tracking.own) for each in revisions)

@@ -126,6 +126,7 @@ def _fill(
 
     def resume(position: int, reply: Reply) -> LocalReply:
         replies[position] = reply
+        server.tracking.replies_late(client)
         return _fill(server, client, replies, local)
 
     for position, args in local:

@@ -6,9 +6,13 @@ import pytest
 
 from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import STRING_EVENT
+from respraft.replica.answer import Answer
+from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server import tracking as module
+from respraft.server.effects import EffectQueue
+from respraft.server.local import COMMANDS
 from tests.unit.server.local.fakes import FakeClient, FakeServer
 
 
@@ -55,3 +59,25 @@ def test_prefixes_have_limits() -> None:
         tracking.broadcast, tracking.prefixes = True, {b"b": None}
         with pytest.raises(ReplyError, match="Connect to another node"):
             server.tracking.begin(server.connections[1], tracking)
+
+
+def test_an_own_change_does_not_hide_the_change_of_another_client() -> None:
+    client = Cache(1, protocol=RESP3)
+    server = FakeServer(connections=[client])
+    server.run(b"CLIENT TRACKING ON BCAST NOLOOP")
+    server.tracking.submitted(client, CommandGroup(client, 0, [[b"INCR", b"k"]], [], 0))
+    server.tracking.answered(client, Answer(client, 1, [2], index=2))
+    server.tracking.on_effects([KeyEffect(STRING_EVENT, "incrby", b"k", 0, index << 20) for index in (1, 2)])
+    assert client.pushed == encode(Push([b"invalidate", [b"k"]]), RESP3)
+
+
+def test_a_client_drops_its_cache_if_its_pipeline_took_several_log_entries() -> None:
+    client = Cache(1, protocol=RESP3)
+    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda call: call())
+    table = module.TrackingTable(effects, COMMANDS, lambda _id: client)
+    table.begin(client, module.Tracking())
+    group = CommandGroup(client, 0, [[b"INCR", b"a"], [b"INCR", b"b"]], [(0, [b"GET", b"k"])], 0)
+    table.submitted(client, group)
+    group.keep([b"value", 1])
+    table.answered(client, Answer(client, 3, [b"value", 1, 1], index=2))
+    assert client.pushed == encode(Push([b"invalidate", None]), RESP3)
