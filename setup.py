@@ -113,6 +113,7 @@ MODULES: Final = (
     "respraft/server/pushes.py",
     "respraft/server/request_queue.py",
     "respraft/server/server.py",
+    "respraft/server/slow_log.py",
     "respraft/server/transaction.py",
     "respraft/server/turns.py",
     "respraft/server/waiter.py",

@@ -99,7 +99,7 @@ class Execution:
         self._finder = Finder(lookup, keyspace.users, self._transaction)
         self.users = self._finder.users
         self.scripting = self._context.scripting = Scripting(
-            keyspace, self._context, self._finder, self.run_inside
+            keyspace, self._context, self._finder, self.run_inside, meter
         )
 
     @property
@@ -299,6 +299,7 @@ class Execution:
             except Exception as error:
                 self._undo(0)
                 replies.append(refusal_of(error))
+            self._meter.count_failure(definition, replies[-1])
             # Calls that can run together must not change what is counted here, because `_run_together` counts
             # nothing, and each node divides an entry in its own way.
             work, size = context.work_max - context.work_left, COMMAND_BYTES_MAX - context.bytes_left
@@ -344,6 +345,7 @@ class Execution:
                 context.use(database)
             context.user = users[position] if users else None
             replies.append(self.run_inside(definitions[position], command))
+            self._meter.count_failure(definitions[position], replies[-1])
         return replies
 
     def _call(self, args: Args) -> Reply:
@@ -450,6 +452,7 @@ class Execution:
         except Exception as error:
             reply = refusal_of(error)
         assert not self._keyspace.journal, "a read wrote"
+        self._meter.count_failure(definition, reply)
         return reply if definition is self._transaction else encode_strings(reply)
 
     def _cost_of_read(self) -> int:

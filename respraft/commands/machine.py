@@ -55,7 +55,7 @@ class KeyspaceMachine:
             changed_bytes_max: Memory for changes, until they are in the store.
         """
         self.meter: Final = meter or Meter()
-        self._lookup = lookup
+        self._lookup = self.meter.lookup = lookup
         self._rng = random.Random() if rng is None else rng
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max

@@ -6,7 +6,8 @@ it counts as the slow one (`heavy`). So a command that runs alone, as on a node 
 exactly.
 
 The time of a command is the time that it keeps this node busy, without waiting for other nodes. A write runs
-on every node, so every node counts it.
+on every node, so every node counts it. The commands of a script are counted, and their time belongs to the
+script.
 """
 
 from collections import Counter
@@ -16,10 +17,12 @@ from operator import itemgetter
 from typing import Final
 
 from respraft.columns import Columns
-from respraft.commands.definition import Args
+from respraft.commands.definition import Args, Definition
 from respraft.commands.large import LargeCollections
 from respraft.commands.lookups import Lookups
+from respraft.commands.transactions import NAME as TRANSACTION
 from respraft.commands.users import AS, original
+from respraft.resp.errors import ReplyError
 
 HEAVY_ELEMENTS: Final = 1000
 HEAVY_BYTES: Final = 256 << 10
@@ -31,6 +34,9 @@ BUCKETS: Final = 32
 NAMES_MAX: Final = 2000
 """Spellings of names that are counted: clients may write `get`, `GET` and `Get`."""
 
+SLOW_MAX: Final = 1000
+"""Commands of one call that are reported as slow: the last ones. With a limit of 0 us, all are slow."""
+
 _SCRIPTS: Final = (b"EVAL", b"EVALSHA", b"FCALL", b"EVAL_RO", b"EVALSHA_RO", b"FCALL_RO")
 
 _name_of: Final = itemgetter(0)
@@ -39,16 +45,32 @@ _name_of: Final = itemgetter(0)
 class Usage:
     """How one command was used."""
 
-    __slots__ = ("calls", "histogram", "took_us")
+    __slots__ = ("calls", "failed", "histogram", "rejected", "took_us", "untimed")
 
     def __init__(self) -> None:
         self.calls = 0
+        """Calls whose time was measured."""
+        self.untimed = 0
+        """Other calls, such as those of scripts."""
+        self.failed = 0
+        """Calls of both kinds that replied with an error."""
+        self.rejected = 0
+        """Requests that were refused before they ran. They are no calls."""
         self.took_us = 0.0
         self.histogram = [0] * BUCKETS
+
+    def count(self, calls: int, each_us: float) -> None:
+        """Add calls that took equally long."""
+        self.calls += calls
+        self.took_us += calls * each_us
+        self.histogram[min(int(each_us).bit_length(), BUCKETS - 1)] += calls
 
     def add(self, other: "Usage") -> None:
         """Add the calls under another spelling."""
         self.calls += other.calls
+        self.untimed += other.untimed
+        self.failed += other.failed
+        self.rejected += other.rejected
         self.took_us += other.took_us
         self.histogram = [one + two for one, two in zip(self.histogram, other.histogram, strict=True)]
 
@@ -72,6 +94,8 @@ class Meter:
         """From how many microseconds on a command is slow."""
         self.on_slow: Callable[[Args, int], None] = lambda _args, _took_us: None
         """Gets a slow command, and its time in microseconds."""
+        self.lookup: Callable[[bytes], Definition | None] = lambda _name: None
+        """Tells which commands have subcommands."""
         self.large: Final = LargeCollections()
         self.lookups: Final = Lookups()
         self.heavy: list[Args] = []
@@ -90,21 +114,43 @@ class Meter:
         self._add(commands, each_us)
         for transaction in self.inside:
             self._add(transaction, each_us)
-        self.inside = []
         if took_us >= self.slow_us:
-            self._tell(commands, took_us, took_us / number)
+            self._tell(commands, took_us, each_us)
+        self.inside = []
         if self.heavy:
             self.heavy = []
 
     def _add(self, commands: Sequence[Args], each_us: float) -> None:
-        bucket = min(int(each_us).bit_length(), BUCKETS - 1)
+        containers: set[bytes] = set()
         for name, calls in _names_of(commands).items():
-            usage = self._usage.get(name)
-            if usage is None:
-                usage = self._new(name)
-            usage.calls += calls
-            usage.took_us += calls * each_us
-            usage.histogram[bucket] += calls
+            definition = self.lookup(name)
+            if definition is not None and definition.subcommands:
+                containers.add(name)
+            else:
+                self.of(name).count(calls, each_us)
+        if containers:
+            for args in map(original, commands):
+                if args[0] in containers:
+                    self.of(b"|".join(args[:2])).count(1, each_us)
+
+    def of(self, name: bytes) -> Usage:
+        """Return the counters of a command, or of a subcommand such as `CLIENT|LIST`."""
+        usage = self._usage.get(name)
+        if usage is None:
+            usage = Usage()
+            if name and len(self._usage) < NAMES_MAX:
+                self._usage[name] = usage
+        return usage
+
+    def count_failure(self, definition: Definition, reply: object) -> None:
+        """Count a call as failed if its reply is an error."""
+        if isinstance(reply, ReplyError):
+            self.of(definition.name).failed += 1
+
+    def count_untimed(self, definition: Definition, reply: object) -> None:
+        """Count a call whose time was not measured."""
+        self.of(definition.name).untimed += 1
+        self.count_failure(definition, reply)
 
     def reset(self) -> None:
         """Forget all calls."""
@@ -117,18 +163,13 @@ class Meter:
             merged.setdefault(name.decode("latin-1").lower(), Usage()).add(usage)
         return dict(sorted(merged.items()))
 
-    def _new(self, name: bytes) -> Usage:
-        usage = Usage()
-        if len(self._usage) < NAMES_MAX:
-            self._usage[name] = usage
-        return usage
-
     def _tell(self, commands: Sequence[Args], took_us: float, each_us: float) -> None:
         if each_us >= self.slow_us:
-            for args in commands:
+            ran = [args for part in (commands, *self.inside) for args in part if args[0] != TRANSACTION]
+            for args in ran[-SLOW_MAX:]:
                 self.on_slow(original(args), round(each_us))
             return
-        guilty = self.heavy
+        guilty = commands if len(commands) == 1 else self.heavy
         if not guilty and any(name.upper() in _SCRIPTS for name in _names_of(commands)):
             guilty = [args for args in commands if original(args)[0].upper() in _SCRIPTS]
         for args in guilty[:1]:

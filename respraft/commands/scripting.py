@@ -13,6 +13,7 @@ from respraft.commands.definition import NO_SCRIPT, PUBSUB, READONLY, Args, Defi
 from respraft.commands.documentation import published
 from respraft.commands.finding import Finder
 from respraft.commands.limits import REPLIES_LEVEL, WORK_LEVEL, WRITE_WORK_MAX
+from respraft.commands.meter import Meter
 from respraft.commands.numbers import parse_int64
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import STREAM
@@ -96,7 +97,12 @@ class Scripting:
     """One for each keyspace. Scripts use it one after the other."""
 
     def __init__(
-        self, keyspace: Keyspace, ctx: Context, finder: Finder, run: Callable[[Definition, Args], Reply]
+        self,
+        keyspace: Keyspace,
+        ctx: Context,
+        finder: Finder,
+        run: Callable[[Definition, Args], Reply],
+        meter: Meter,
     ) -> None:
         """Make no interpreter before the first script.
 
@@ -105,6 +111,7 @@ class Scripting:
             ctx: The context of all commands.
             finder: Finds the commands of scripts.
             run: Runs them (`Execution.run_inside`).
+            meter: Counts them.
         """
         self.scripts: Final = keyspace.scripts
         self.libraries: Final = keyspace.libraries
@@ -120,6 +127,7 @@ class Scripting:
         self._ctx: Final = ctx
         self._finder: Final = finder
         self._run: Final = run
+        self._meter: Final = meter
         self._interpreter: Interpreter | None = None
         self._readers: dict[int, None] = {}
         self._free: dict[bytes, Definition] = {}
@@ -280,6 +288,7 @@ class Scripting:
             else:
                 self._has_read = True
             reply = self._run(definition, args)
+            self._meter.count_untimed(definition, reply)
         work_left = self._ctx.work_left
         if work_left < self._paid_until:
             self.interpreter.take_work((self._paid_until - work_left) * UNITS_PER_ELEMENT)
@@ -364,6 +373,7 @@ class Scripting:
         ):
             self._free[args[0]] = definition
         reply: Reply = ctx.call(args)
+        self._meter.count_untimed(definition, reply)
         return reply
 
 

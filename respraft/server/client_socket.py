@@ -33,6 +33,7 @@ from respraft.server.history import History
 from respraft.server.local.view import LocalReply
 from respraft.server.pausing import Pause
 from respraft.server.request_queue import RequestQueue
+from respraft.server.slow_log import SlowLog
 from respraft.server.subscriptions import Subscriptions
 from respraft.server.tracking import TrackingTable
 from respraft.server.turns import Turns
@@ -53,6 +54,7 @@ class Owner(Protocol):
     tracking: TrackingTable
     history: History
     errors: ErrorCounts
+    slow_log: SlowLog
     held_bytes: int
     """Memory that all clients use. Each client updates it when its own share changes."""
 

@@ -66,7 +66,9 @@ class ClientConnection(ClientSocket):
         """
         self._parser = RequestParser(limits)
         most = owner.client_config.group_commands_max
-        super().__init__(owner, RequestQueue(owner.table, self._parser, most, owner.may_only_read))
+        self._slow_log = owner.slow_log
+        queue = RequestQueue(owner.table, self._parser, most, owner.slow_log.meter, owner.may_only_read)
+        super().__init__(owner, queue)
         self.id = client_id
         self.name = b""
         self.protocol = RESP2
@@ -416,6 +418,8 @@ class ClientConnection(ClientSocket):
             return
         if self.tracking is not None:
             self._owner.tracking.answered(self, answer)
+        if self._slow_log.without_client and self._group is not None:
+            self._slow_log.answered(self, self._group)
         ask, self._ask = self._ask, None
         replies = answer.replies
         if len(replies) == 1 and replies[0] is WRITES:

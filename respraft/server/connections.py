@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from respraft.commands.definition import Definition
+from respraft.commands.meter import Meter
 from respraft.commands.table import CommandTable
 from respraft.config import ClientConfig
 from respraft.node.answering import give
@@ -31,6 +32,7 @@ from respraft.server.local.status import Counters
 from respraft.server.local.view import LocalReply
 from respraft.server.monitors import Monitors
 from respraft.server.pausing import Pause
+from respraft.server.slow_log import SlowLog
 from respraft.server.subscriptions import Subscriptions
 from respraft.server.tracking import TrackingTable
 from respraft.server.turns import LongWork, Turns
@@ -51,12 +53,13 @@ class Connections(ABC):
     history: History
     monitors: Monitors
 
-    def __init__(self, config: ClientConfig, table: CommandTable) -> None:
+    def __init__(self, config: ClientConfig, table: CommandTable, meter: Meter | None = None) -> None:
         """Use the running event loop.
 
         Args:
             config: Limits for clients.
             table: The commands.
+            meter: Measures the commands of the keyspace, if there is one.
         """
         self.client_config = config
         self.table = table
@@ -78,6 +81,7 @@ class Connections(ABC):
             log_max=lambda: self.client_config.acl_log_max,
         )
         self.errors = ErrorCounts()
+        self.slow_log = SlowLog(meter, lambda: self.client_config, time.time, self._loop.call_soon)
         self.gate = Gate(config, table, self.accounts)
         self._strangers: dict[int, ClientConnection] = {}  # Clients that have never logged in, oldest first.
         self._all_gone = asyncio.Event()  # Set while there are no clients.

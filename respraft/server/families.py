@@ -41,7 +41,7 @@ class Families:
         """
         totals = {name: Usage() for name in self._names}
         for name, each in usage.items():
-            totals[self._groups.get(name, _OTHER)].add(each)
+            totals[self._groups.get(name.partition("|")[0], _OTHER)].add(each)
         return totals
 
 

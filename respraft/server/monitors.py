@@ -23,6 +23,9 @@ ARGUMENTS_SHOWN: Final = 32
 BYTES_SHOWN: Final = 128
 """Of each argument in SLOWLOG, as in Redis."""
 
+_SECRETS: Final = {b"auth": (1, 2), b"requirepass": (1,), b"masterauth": (1,)}
+"""Options, and how far behind them the secrets are."""
+
 _ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in range(256) if not ord(" ") <= byte <= ord("~")} | {
     ord(character): escape
     for character, escape in {
@@ -112,16 +115,16 @@ class Monitors:
 
 
 def redacted(args: Args) -> Args:
-    """Hide passwords: the arguments of AUTH and ACL SETUSER, and those behind AUTH in HELLO."""
+    """Hide passwords: the arguments of AUTH and ACL SETUSER, and those in HELLO and CONFIG SET."""
     name = args[0].upper()
     if name == b"ACL" and args[1:2] and args[1].upper() == b"SETUSER":
         return [*args[:2], *[REDACTED] * (len(args) - 2)]
     if name == b"AUTH":
         return [args[0], *[REDACTED] * (len(args) - 1)]
-    if name == b"HELLO":
-        secret = {at + after for at, word in enumerate(args) if word.upper() == b"AUTH" for after in (1, 2)}
-        return [REDACTED if at in secret else word for at, word in enumerate(args)]
-    return args
+    if name not in (b"HELLO", b"CONFIG"):
+        return args
+    secret = {at + after for at, word in enumerate(args) for after in _SECRETS.get(word.lower(), ())}
+    return [REDACTED if at in secret else word for at, word in enumerate(args)]
 
 
 def shortened(args: Args) -> list[bytes]:

@@ -22,6 +22,7 @@ from typing import Final
 
 from respraft.columns import ALIKE_MIN, columns_of
 from respraft.commands.definition import CALLS, Definition, Kind
+from respraft.commands.meter import Meter
 from respraft.commands.table import CommandTable
 from respraft.commands.transactions import NAME as TRANSACTION
 from respraft.commands.transactions import decode_transaction, encode_transaction
@@ -71,6 +72,7 @@ class RequestQueue:
         table: CommandTable,
         parser: RequestParser,
         group_commands_max: int,
+        meter: Meter,
         may_only_read: Callable[[Command], bool] = lambda _args: False,
     ) -> None:
         """Create an empty queue.
@@ -79,6 +81,7 @@ class RequestQueue:
             table: The commands.
             parser: The parser of this client.
             group_commands_max: Maximum number of commands in a group.
+            meter: Counts the commands that are answered without running.
             may_only_read: Tells whether a script should run without a log entry.
         """
         self.commands: list[Command] = []
@@ -96,6 +99,8 @@ class RequestQueue:
         self.checks_each = False
         """`check` may refuse a command and allow one that is alike. During a pause, some scripts wait."""
         self._parser = parser
+        self._table = table
+        self._meter = meter
         self._input = b""  # Received bytes. They are parsed up to `_position`.
         self._position = 0
         self._group_commands_max = group_commands_max
@@ -210,6 +215,7 @@ class RequestQueue:
                 reply = transaction.add(definition, args)
             if reply is not QUEUED:
                 transaction.fail()
+                self._count_rejected(args)
             replies.append(reply)
         self._take_bytes(start, start + len(replies))
         return replies
@@ -251,11 +257,16 @@ class RequestQueue:
             ):
                 whole = None if alone else self._whole_transaction(client, position)
                 if whole is None:
-                    if position == start:
-                        return spec, 1
-                    break
+                    if position > start:
+                        break
+                    if isinstance(spec, ReplyError):
+                        self._count_rejected(args)
+                    return spec, 1
                 whole_commands = all_attributed(user, whole.commands)
                 single = whole.is_one_write
+                self._meter.of(b"MULTI").untimed += 1
+                if single:
+                    self._meter.of(TRANSACTION).untimed += 1
                 self.announced.append(WholeTransaction(len(writes) + len(reads), whole.count, single))
                 args = whole_commands[0] if single else encode_transaction(whole_commands, whole.databases)
                 is_write = whole.writes
@@ -277,6 +288,13 @@ class RequestQueue:
         stale = client.stale_reads and not tries
         group = CommandGroup(client, client.database, writes, reads, size, stale=stale)
         return group, position - start
+
+    def _count_rejected(self, args: Command) -> None:
+        definition = self._table.lookup(args[0])
+        if definition is not None and definition.subcommands and len(args) > 1:
+            definition = definition.subcommands.get(args[1].upper())
+        if definition is not None:
+            self._meter.of(definition.name).rejected += 1
 
     def _uniform_group(self, client: ClientView, start: int, end: int) -> CommandGroup | None:
         """Return a group of these commands if one check is enough for all of them.

@@ -54,7 +54,6 @@ from respraft.server.memory import resident_bytes
 from respraft.server.monitors import Monitors
 from respraft.server.notices import Notices
 from respraft.server.refusals import refusal_error
-from respraft.server.slow_log import SlowLog
 from respraft.server.subscriptions import Subscriptions
 from respraft.server.tracking import TrackingTable
 from respraft.server.transaction import Watch
@@ -99,7 +98,7 @@ class Server(Connections):
             events: Gets what this process logs. None: no command shows it.
         """
         table = CommandTable(table.commands, node.replica.allows, refused=table.refused)
-        super().__init__(node.config.client, table)
+        super().__init__(node.config.client, table, keyspace.meter if keyspace else None)
         self.node = node
         self.node_config = node.config
         self.replica = node.replica
@@ -119,7 +118,7 @@ class Server(Connections):
             want=node.machine.want_effects, call_soon=self._loop.call_soon
         )
         self._absent_keys = AbsentKeys(self.effects)
-        self.waiting = WaitingRoom(self, self.effects, self._loop)
+        self.waiting = WaitingRoom(self, self.effects, self._loop, self.slow_log.meter)
         self.key_events = KeyEvents(
             lambda: present_setting(self.settings(), self.client_config),
             self.effects,
@@ -149,7 +148,6 @@ class Server(Connections):
         self.monitors = Monitors(
             self.table, time_s=time.time, when_used=self._monitors_changed, warn=self.limited_log.warn
         )
-        self.slow_log = SlowLog(keyspace.meter if keyspace else None, lambda: self.client_config, time.time)
         if keyspace is not None:
             self._join(keyspace, notices)
 

@@ -28,6 +28,7 @@ class Waiter:
         "_answered",
         "args",
         "client",
+        "counted",
         "database",
         "definition",
         "ending",
@@ -75,12 +76,14 @@ class Waiter:
         """A try, or the last look, is under way."""
         self.tried_key: bytes | None = None
         """The key of this try. None: all keys."""
+        self.counted = False
+        """It has had a try. The statistics count each try as a call."""
         self.late = False
         """The time is over."""
         self.tried_late = False
         """What is under way began when the time was over."""
         self.looks = False
-        """It is the last look: a read that only brings the own state up to date."""
+        """It is the last look: a barrier that brings the own state up to date."""
         self.ending: Reply | None = None
         """From CLIENT UNBLOCK: the reply if the try that is under way finds nothing."""
         self.timer: asyncio.TimerHandle | None = None

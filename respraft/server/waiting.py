@@ -29,6 +29,7 @@ from respraft.commands.effects import (
     SORTED_SET_EVENT,
     STREAM_EVENT,
 )
+from respraft.commands.meter import Meter
 from respraft.commands.users import attributed, refuse
 from respraft.keyspace.record import STREAM
 from respraft.replica.answer import Answer, Refusal
@@ -89,6 +90,7 @@ class WaitingRoom:
         owner: Owner,
         effects: EffectQueue,
         loop: asyncio.AbstractEventLoop,
+        meter: Meter,
         *,
         keys_max: int = KEYS_MAX,
         keys_bytes_max: int = KEYS_BYTES_MAX,
@@ -97,6 +99,7 @@ class WaitingRoom:
         self._owner = owner
         self._effects = effects
         self._loop = loop
+        self._meter = meter
         # For each key and queue those who wait; the first one has waited longest.
         self._queues: dict[Name, dict[QueueName, dict[Waiter, None]]] = {}
         self._changed: dict[tuple[Name, QueueName], None] = {}  # Queues for `_serve_changed`.
@@ -368,6 +371,7 @@ class WaitingRoom:
 
     def _try(self, waiter: Waiter, args: Args) -> None:
         """Submit the command of a client."""
+        waiter.counted = True
         if waiter.reads:
             self._submit(waiter, [], [(0, args)])
         else:
@@ -392,7 +396,7 @@ class WaitingRoom:
             self._try(waiter, waiter.args)
         else:
             waiter.looks = True
-            self._submit(waiter, [], [(0, [b"EXISTS", *[key for _, key in waiter.keys]])])
+            self._submit(waiter, [], [])
 
     def _finish(self, waiter: Waiter, reply: Reply) -> None:
         """Remove a client, and give it its reply."""
@@ -414,6 +418,8 @@ class WaitingRoom:
         del self._by_client[waiter.client]
         if not self._by_client:
             self._effects.listen(self, 0)
+        if not waiter.counted:
+            self._meter.count_untimed(waiter.definition, reply)
         waiter.reply.resolve(reply)
 
 

@@ -1,12 +1,18 @@
 """What people use to look at a server: MONITOR, SLOWLOG and the like, with redis-py."""
 
+import re
+import socket
 from functools import partial
+from pathlib import Path
 
 import pytest
 import redis
 
+from tests.process import wire
 from tests.process.cluster import Cluster
 from tests.process.eventually import eventually
+from tests.process.ports import LOOPBACK
+from tests.process.redis import port_of, redis_server
 
 
 def test_a_monitor_sees_the_commands_of_other_clients(shared_cluster: Cluster) -> None:
@@ -74,3 +80,55 @@ def test_a_transaction_counts_the_clients_that_it_closes_on_other_nodes(shared_c
         transaction = client.pipeline()
         transaction.client_kill_filter(_id=str(other.client_id()))
         assert transaction.execute() == [1]
+
+
+def test_the_slow_log_names_the_client_of_each_command(shared_cluster: Cluster) -> None:
+    with shared_cluster.client(1, client_name="shop") as client:
+        address = client.client_info()["addr"].encode()
+        client.config_set("slowlog-log-slower-than", 0)
+        client.slowlog_reset()
+        client.set("key", 1)
+        client.get("key")
+        client.pipeline().incr("key").delete("key").execute()
+        client.config_set("slowlog-log-slower-than", 10_000)
+        entries = client.execute_command("SLOWLOG", "GET")
+    assert [words[0] for *_, words, _, _ in entries] == [b"DEL", b"INCRBY", b"GET", b"SET", b"SLOWLOG"]
+    assert {tuple(entry[4:]) for entry in entries} == {(address, b"shop")}
+
+
+_COUNTED = """\
+A FLUSHALL
+A CONFIG RESETSTAT
+A PING
+A SET k text
+A INCR k
+A LLEN k
+A GET
+A SELECT x
+A CLIENT ID
+A CLIENT SETNAME
+A NOTHING
+A OBJECT ENCODING k
+A CONFIG SET hash-max-listpack-value 64
+A CONFIG GET hash-max-listpack-value
+A BLPOP empty 0.01
+A EVAL 'redis.call("GET","k") redis.call("GET","k") return redis.pcall("INCR","k")' 0
+A MULTI
+A INCR k
+A GET k
+A EXEC
+A MULTI | DEL k | EXEC
+A<
+A<
+A INFO commandstats"""
+
+
+@pytest.mark.requires_tool("redis-server")
+def test_commands_are_counted_as_in_redis(shared_cluster: Cluster, tmp_path: Path) -> None:
+    def counts(port: int) -> list[bytes]:
+        connect = partial(socket.create_connection, (LOOPBACK, port))
+        *_, (_, statistics) = wire.replies(_COUNTED.splitlines(), connect)
+        return sorted(re.sub(rb"usec\w*=[0-9.]+,", b"", statistics).splitlines())
+
+    with redis_server(tmp_path) as theirs:
+        assert counts(shared_cluster.nodes[1].client_port) == counts(port_of(theirs))

@@ -11,6 +11,7 @@ from typing import Final
 from respraft.commands import connection as anywhere
 from respraft.commands.definition import Args, Definition, Kind, defined_in
 from respraft.commands.table import KEYSPACE_COMMANDS, CommandTable
+from respraft.commands.transactions import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
 from respraft.server.local import (
     acl,
@@ -40,7 +41,8 @@ from respraft.server.local import (
 )
 from respraft.server.local import client as client_commands
 from respraft.server.local.refused import REFUSED
-from respraft.server.local.view import ClientView, LocalReply, ServerView
+from respraft.server.local.view import Ask, ClientView, LocalReply, ServerView
+from respraft.server.transaction import HELD
 
 _LOCAL: Final = defined_in(
     connection,
@@ -103,10 +105,24 @@ def execute(
         definition = found
     function = definition.function
     assert function is not None, "a command that only has subcommands is refused by its number of words"
+    slow_log = server.slow_log
+    start_s = slow_log.meter.clock_s()
     try:
         reply: LocalReply = (
             function(None, args) if definition.kind is Kind.ANYWHERE else function(server, client, args)
         )
     except ReplyError as error:
-        return error
+        reply = error
+    if not _runs_later(definition, reply):
+        slow_log.count_local(client, definition, args, start_s)
+        slow_log.meter.count_failure(definition, reply)
     return reply
+
+
+def _runs_later(definition: Definition, reply: LocalReply) -> bool:
+    """Tell whether a command is counted later: behind a pause, or when the keyspace runs it."""
+    if not isinstance(reply, Ask):
+        return definition.name == HELD
+    return definition.name == TRANSACTION or any(
+        b"|".join(args[:2]) == definition.name for args in reply.writes
+    )

@@ -55,8 +55,8 @@ def get(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     wanted = _matching(_names(server), args[2:])
     if all(name in SETTINGS for name in wanted.values()) or not _has_leader(server):
         return _values(server, wanted)
-    # After this read, the node knows all changes that were acknowledged before it.
-    return Ask(lambda _pong: _values(server, wanted), reads=[[b"PING"]])
+    # Behind a barrier, the node knows all changes that were acknowledged before it.
+    return Ask(lambda _replies: _values(server, wanted))
 
 
 @command("CONFIG|SET", arity=-4, flags=ADMIN | NO_SCRIPT | LOADING | STALE)

@@ -291,8 +291,9 @@ def _keyspace(server: ServerView) -> Fields:
 
 def _command_stats(server: ServerView) -> Fields:
     return {
-        f"cmdstat_{name}": f"calls={usage.calls},usec={int(usage.took_us)},usec_per_call="
-        f"{usage.took_us / usage.calls:.2f},rejected_calls=0,failed_calls=0"
+        f"cmdstat_{name}": f"calls={usage.calls + usage.untimed},usec={int(usage.took_us)},usec_per_call="
+        f"{usage.took_us / (usage.calls or 1):.2f},"
+        f"rejected_calls={usage.rejected},failed_calls={usage.failed}"
         for name, usage in server.usage().items()
     }
 
@@ -303,6 +304,7 @@ def _latency_stats(server: ServerView) -> Fields:
             [f"p{percent}={usage.percentile_us(percent)}" for percent in (50, 99, 99.9)]
         )
         for name, usage in server.usage().items()
+        if usage.calls
     }
 
 

@@ -46,7 +46,7 @@ _LATENCY_HELP: Final = (
 
 @command("SLOWLOG|GET", arity=-2, flags=_FLAGS)
 def slowlog_get(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return the last slow commands. Who has sent them is not known: writes come from all nodes."""
+    """Return the last slow commands. Only the node of a client knows its address and name."""
     if len(args) > 3:
         raise wrong_subcommand("SLOWLOG", args[1])
     entries = list(server.slow_log.commands)
@@ -59,7 +59,7 @@ def slowlog_get(server: ServerView, _client: ClientView, args: Args) -> Reply:
         if count < -1:
             raise ReplyError("ERR", "count should be greater than or equal to -1")
     chosen = entries if count == -1 else entries[:count]
-    return [[each.number, each.time_s, each.took_us, each.args, b"", b""] for each in chosen]
+    return [[each.number, each.time_s, each.took_us, each.args, each.address, each.name] for each in chosen]
 
 
 @command("SLOWLOG|LEN", arity=2, flags=_FLAGS)
@@ -142,9 +142,12 @@ def reset(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("LATENCY|HISTOGRAM", arity=-2, flags=_FLAGS | NO_SCRIPT)
 def histogram(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return how many calls of each command took how long."""
-    usage = server.usage()
-    chosen = [name.decode("latin-1").lower() for name in args[2:]] or list(usage)
-    return {name.encode(): _histogram(usage[name]) for name in chosen if name in usage}
+    chosen = {name.decode("latin-1").lower() for name in args[2:]}
+    return {
+        name.encode(): _histogram(usage)
+        for name, usage in server.usage().items()
+        if usage.calls and (not chosen or name in chosen or name.partition("|")[0] in chosen)
+    }
 
 
 @command("LATENCY|HELP", arity=2, flags=LOADING | STALE)

@@ -41,6 +41,7 @@ from tests.unit.server.local.fakes import (
     make_accounts,
     make_effects,
     make_history,
+    make_slow_log,
     make_subscriptions,
     make_tracking,
 )
@@ -105,6 +106,7 @@ class FakeOwner:
         self.relieved = 0
         self.accounts = make_accounts()
         self.errors = ErrorCounts()
+        self.slow_log = make_slow_log()
         self.gate = Gate(self.client_config, self.table, self.accounts)
         self.limited_log = LimitedLog(lambda: 0.0)
         self.groups: list[tuple[list[Command], list[tuple[int, Command]]]] = []

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from respraft.commands.meter import Meter
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.local import COMMANDS
@@ -33,7 +34,7 @@ def make_queue() -> RequestQueue:
     limits = RequestLimits(
         arguments_max=1 << 20, bulk_bytes_max=1 << 20, inline_bytes_max=1 << 16, header_bytes_max=1 << 16
     )
-    return RequestQueue(COMMANDS, RequestParser(limits), GROUP_COMMANDS_MAX)
+    return RequestQueue(COMMANDS, RequestParser(limits), GROUP_COMMANDS_MAX, Meter())
 
 
 @given(st.lists(st.sampled_from([SMALL, LARGE, READ, LOCAL]), min_size=1, max_size=80), st.integers(0, 100))

@@ -54,7 +54,14 @@ class Node:
         """The event loop makes no pass, so groups and effects wait."""
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
         loop = cast(asyncio.AbstractEventLoop, self.loop)
-        self.room = WaitingRoom(self, self._effects, loop, keys_max=keys_max, keys_bytes_max=keys_bytes_max)
+        self.room = WaitingRoom(
+            self,
+            self._effects,
+            loop,
+            self.keyspace.machine.meter,
+            keys_max=keys_max,
+            keys_bytes_max=keys_bytes_max,
+        )
         self._clients = 0
         self._withdrawn: list[Client] = []
 

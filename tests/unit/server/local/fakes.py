@@ -10,7 +10,7 @@ from typing import cast
 
 from respraft.commands.access_rules import User
 from respraft.commands.definition import Definition
-from respraft.commands.meter import Meter, Usage
+from respraft.commands.meter import Usage
 from respraft.commands.scripting import ScriptUsage
 from respraft.commands.table import CommandTable
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
@@ -118,6 +118,11 @@ def make_tracking() -> TrackingTable:
     """Return a table that hears of no changes."""
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
     return TrackingTable(effects, COMMANDS, lambda _id: None)
+
+
+def make_slow_log() -> SlowLog:
+    """Return a log for which no command takes time."""
+    return SlowLog(None, lambda: CONFIG.client, lambda: 1.5, lambda _call: None)
 
 
 def make_effects() -> EffectQueue:
@@ -272,7 +277,7 @@ class FakeServer:
     accounts: Accounts = field(default_factory=make_accounts)
     errors: ErrorCounts = field(default_factory=ErrorCounts)
     effects: EffectQueue = field(default_factory=make_effects)
-    slow_log: SlowLog = field(default_factory=lambda: SlowLog(Meter(), lambda: CONFIG.client, lambda: 1.5))
+    slow_log: SlowLog = field(default_factory=make_slow_log)
     pause: FakePause = field(default_factory=FakePause)
     monitors: Monitors = field(
         default_factory=lambda: Monitors(
