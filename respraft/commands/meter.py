@@ -32,7 +32,7 @@ BUCKETS: Final = 32
 """Of a histogram. Bucket n has the calls that took less than 2 ** n microseconds."""
 
 NAMES_MAX: Final = 2000
-"""Spellings of names that are counted: clients may write `get`, `GET` and `Get`."""
+"""Names that are counted. Only a faulty node sends so many."""
 
 SLOW_MAX: Final = 1000
 """Commands of one call that are reported as slow: the last ones. With a limit of 0 us, all are slow."""
@@ -66,7 +66,7 @@ class Usage:
         self.histogram[min(int(each_us).bit_length(), BUCKETS - 1)] += calls
 
     def add(self, other: "Usage") -> None:
-        """Add the calls under another spelling."""
+        """Add the calls of another command."""
         self.calls += other.calls
         self.untimed += other.untimed
         self.failed += other.failed
@@ -127,14 +127,14 @@ class Meter:
             if definition is not None and definition.subcommands:
                 containers.add(name)
             else:
-                self.of(name).count(calls, each_us)
+                self.of(name.upper()).count(calls, each_us)
         if containers:
             for args in map(original, commands):
                 if args[0] in containers:
-                    self.of(b"|".join(args[:2])).count(1, each_us)
+                    self.of(b"|".join(args[:2]).upper()).count(1, each_us)
 
     def of(self, name: bytes) -> Usage:
-        """Return the counters of a command, or of a subcommand such as `CLIENT|LIST`."""
+        """Return the counters of a command by its upper-case name, such as `GET` or `CLIENT|LIST`."""
         usage = self._usage.get(name)
         if usage is None:
             usage = Usage()
@@ -158,10 +158,7 @@ class Meter:
 
     def usage(self) -> dict[str, Usage]:
         """Return how the commands were used, by name in lower case."""
-        merged: dict[str, Usage] = {}
-        for name, usage in self._usage.items():
-            merged.setdefault(name.decode("latin-1").lower(), Usage()).add(usage)
-        return dict(sorted(merged.items()))
+        return {name.decode("latin-1").lower(): self._usage[name] for name in sorted(self._usage)}
 
     def _tell(self, commands: Sequence[Args], took_us: float, each_us: float) -> None:
         if each_us >= self.slow_us:

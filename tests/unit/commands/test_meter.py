@@ -1,5 +1,7 @@
 """What is measured of commands, and which one is blamed for a slow call."""
 
+from itertools import product
+
 from respraft.columns import Columns
 from respraft.commands.meter import Meter
 
@@ -68,3 +70,11 @@ def test_the_command_with_the_most_work_is_slow() -> None:
         (b"KEYS *", 15_000),
         (b"EVAL x 0", 20_000),
     ]
+
+
+def test_all_spellings_of_a_command_have_one_counter() -> None:
+    clock = Clock()
+    meter = Meter(clock)
+    run(meter, clock, 10, *map("".join, product(*zip("ZRANGEBYSCORE", "zrangebyscore", strict=True))))
+    run(meter, clock, 10, "GET a")
+    assert {name: each.calls for name, each in meter.usage().items()} == {"get": 1, "zrangebyscore": 2**13}
