@@ -31,7 +31,7 @@ from respraft.commands.effects import (
 )
 from respraft.commands.meter import Meter
 from respraft.commands.users import attributed, refuse
-from respraft.keyspace.record import STREAM
+from respraft.keyspace.record import LIST, STREAM
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError, wrong_type
@@ -283,8 +283,13 @@ class WaitingRoom:
             return (
                 _NO_GROUP if all(self._owner.type_of(*name) == STREAM for name in waiter.keys) else _NO_STREAM
             )
-        # A command for one key waits until that key has its type again.
-        return reply if waiter.waits.only is None or reply != wrong_type() else NULL_ARRAY
+        if waiter.waits.only is None and self._owner.type_of(waiter.database, waiter.args[2]) not in (
+            0,
+            LIST,
+        ):
+            return reply  # The destination of BLMOVE has the wrong type.
+        # The client waits until its key has the right type again.
+        return NULL_ARRAY if reply == wrong_type() else reply
 
     def _keep(self, waiter: Waiter) -> None:
         """Let a client wait that has found nothing."""
