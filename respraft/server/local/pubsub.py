@@ -139,7 +139,7 @@ def check_subscriber(check: Check, args: Args) -> Definition | ReplyError:
         return definition
     if definition.name == PING.name:
         return PING
-    text = args[0].decode("utf-8", "replace").lower()
+    text = definition.full_name
     return ReplyError(
         "ERR",
         f"Can't execute '{text}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed "

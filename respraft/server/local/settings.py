@@ -14,6 +14,7 @@ from respraft.commands.settings import INT32_MAX, Limits, parse_setting, refused
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
 from respraft.keyspace.record import DATABASES
 from respraft.server.key_events import normal_form
+from respraft.server.subscriptions import UNREAD_BYTES_MAX
 
 _DURABLE: Final = "every write is on disk before its reply, and nothing else is possible"
 _ENDS: Final = "each script ends within a second, so other clients never wait longer, and nobody need stop it"
@@ -94,7 +95,7 @@ SETTINGS: Final = {
     "bind": _fixed(lambda config: parse_address(config.client.listen)[0]),
     "busy-reply-threshold": _always(5000, _ENDS),
     "client-output-buffer-limit": _always(
-        "normal 0 0 0 slave 0 0 0 pubsub 0 0 0",
+        f"normal 0 0 0 slave 0 0 0 pubsub {UNREAD_BYTES_MAX} 0 0",
         "all clients of a node share client.output_buffer_bytes_max, which is in its configuration file",
     ),
     "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),
