@@ -137,6 +137,7 @@ class ClientSocket(asyncio.Protocol):
         self._writable = True  # False: the client must read replies before its next commands are executed.
         self._behind = False  # True: the socket has not accepted all replies.
         self._unread = UnreadReplies()
+        self._messages: bytearray | None = None  # Wait for a reply. None: messages leave at once.
         self._closing = False  # True: execute no more commands, and close when all replies are written.
 
     @property
@@ -198,6 +199,26 @@ class ClientSocket(asyncio.Protocol):
 
     # -- Reading and writing -------------------------------------------------------------------------
 
+    def push(self, data: bytes) -> None:
+        """Send messages that are no replies."""
+        if self._transport is None or self._closing:
+            return
+        if self._messages is None:
+            self.output_bytes_total += len(data)
+            self._send(self._transport, data)
+        else:
+            self._messages.extend(data)
+            self._weigh()
+
+    def hold_messages(self) -> None:
+        """Send messages only behind the reply to the present command."""
+        if self._messages is None:
+            self._messages = bytearray()
+
+    def _release_messages(self) -> bytes:
+        messages, self._messages = self._messages, None
+        return b"" if messages is None else bytes(messages)
+
     def resume_reading(self) -> None:
         """Read the socket again, unless there is still a reason to wait."""
         if (
@@ -227,7 +248,8 @@ class ClientSocket(asyncio.Protocol):
         owner = self._owner
         most = owner.client_config.output_buffer_bytes_max
         unread = self._unread.memory_bytes(self.output_bytes) if self._behind else 0
-        self._count_held(unread + self._queue.memory_bytes)
+        messages = 0 if self._messages is None else len(self._messages)
+        self._count_held(unread + messages + self._queue.memory_bytes)
         if unread > most // 2:
             self._warn(
                 "has too many unread replies. Its next commands wait until it has read some of them. See "

@@ -38,7 +38,7 @@ from respraft.server.local.view import Ask, LocalReply, NoReply
 from respraft.server.request_queue import RequestQueue
 from respraft.server.tracking import Tracking
 from respraft.server.transaction import Transaction, Watch
-from respraft.server.turns import STEPS_A_SECOND
+from respraft.server.turns import LOCAL_S_MAX, STEPS_A_SECOND
 from respraft.server.whole_transactions import encode_with
 
 LIGHT_COMMANDS: Final = 64
@@ -46,9 +46,6 @@ LIGHT_COMMANDS: Final = 64
 
 LOCAL_COMMANDS_MAX: Final = 64
 """Maximum number of LOCAL and refused commands of one client in a turn."""
-
-LOCAL_S_MAX: Final = 0.002
-"""How long a client may execute LOCAL commands in a turn. The last one may end later: INFO takes 1 ms."""
 
 _GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 
@@ -154,12 +151,6 @@ class ClientConnection(ClientSocket):
         self._stranger = True
         self._parser.limits = LIMITS
         self.authenticated = False
-
-    def push(self, data: bytes) -> None:
-        """Send messages that are no replies."""
-        if self._transport is not None and not self._closing:
-            self.output_bytes_total += len(data)
-            self._send(self._transport, data)
 
     def close_after_reply(self) -> None:
         """Execute no more commands, and close when the present replies are written."""
@@ -370,12 +361,12 @@ class ClientConnection(ClientSocket):
 
     def _run_local(self, definition: Definition | ReplyError, args: Command) -> bytes | None:
         """Execute a LOCAL command, and return the bytes of its reply. None: the reply comes later."""
+        if self.tracking is not None:
+            self._owner.tracking.runs_local(self, definition, args)
         if isinstance(definition, ReplyError):
             reply: LocalReply = definition
         else:
             self.last_local = definition.name
-            if self.tracking is not None:
-                self._owner.tracking.runs_local(self, definition, args)
             reply = self._owner.execute_local(self, args, definition)
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()
@@ -398,7 +389,7 @@ class ClientConnection(ClientSocket):
         if isinstance(reply, Deferred):
             self._await(reply)
             return None
-        return b"" if isinstance(reply, NoReply) else self._encode([reply])
+        return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
     def _await(self, reply: Deferred) -> None:
         """Answer the client when a reply is there."""
@@ -434,8 +425,11 @@ class ClientConnection(ClientSocket):
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
         elif self.user is not self._asked_as and self._group is not None:
             data = self._encode(still_allowed(self._group, replies, self._queue.check))
+        elif replies and replies[0] is _GONE:
+            self._queue.clear()
+            data = b""
         else:
-            data = b"" if replies and replies[0] is _GONE else self._encode(replies)
+            data = self._encode(replies)
         if data is None:
             return
         unrun = answer.unrun
@@ -470,9 +464,8 @@ class ClientConnection(ClientSocket):
 
     def end_wait(self) -> None:
         """Let a client wait no longer for a key or for other nodes: it has probably gone, or its user was
-        deleted. It must not get an element, and its next commands are dropped."""
-        if self._owner.unblock(self, _GONE):
-            self._queue.clear()
+        deleted. Unless it gets an element at this moment, its next commands are dropped."""
+        self._owner.unblock(self, _GONE)
 
     def _when_idle(self) -> None:
         """Close the connection if the client, the server or an error has asked for that. No group is in

@@ -81,6 +81,7 @@ class Connections(ABC):
             log_max=lambda: self.client_config.acl_log_max,
         )
         self.errors = ErrorCounts()
+        meter = meter or Meter(time.perf_counter)
         self.slow_log = SlowLog(meter, lambda: self.client_config, time.time, self._loop.call_soon)
         self.gate = Gate(config, table, self.accounts)
         self._strangers: dict[int, ClientConnection] = {}  # Clients that have never logged in, oldest first.

@@ -57,7 +57,7 @@ class SlowLog:
 
     def __init__(
         self,
-        meter: Meter | None,
+        meter: Meter,
         config: Callable[[], ClientConfig],
         time_s: Callable[[], float],
         call_soon: Callable[[Callable[[], None]], object],
@@ -65,7 +65,7 @@ class SlowLog:
         """Begin empty.
 
         Args:
-            meter: Tells which commands are slow. None: nothing is measured.
+            meter: Tells which commands are slow.
             config: Returns the limits.
             time_s: Returns the Unix time.
             call_soon: Runs a function behind the present turn.
@@ -74,7 +74,7 @@ class SlowLog:
         """The newest one first."""
         self.events: dict[str, deque[tuple[int, int]]] = {}
         """Latency spikes by their kind: second and milliseconds."""
-        self.meter: Final = meter or Meter()
+        self.meter: Final = meter
         self._config = config
         self._time_s = time_s
         self._number = 0

@@ -183,15 +183,25 @@ class TrackingTable(EffectReceiver):
         assert tracking is not None, "the caller has checked this"
         tracking.group = group if group.count else None
 
-    def runs_local(self, client: Client, definition: Definition, args: Args) -> None:
-        """Note that a client runs a local command, or one that may wait for a key."""
+    def runs_local(self, client: Client, definition: Definition | ReplyError, args: Args) -> None:
+        """Note that a client runs a local command, a refused one, or one that may wait for a key."""
         assert client.tracking is not None, "the caller has checked this"
-        if definition.waits is not None:
+        if isinstance(definition, ReplyError):
+            client.tracking.caching = False
+        elif definition.waits is not None:
             self.submitted(client, CommandGroup(client, client.database, [], [(0, args)], 0))
         elif not definition.name.startswith(_KEEP_CACHING):
             client.tracking.caching = False
 
-    def replies_late(self, client: Client) -> None:
+    def changed_in_transaction(self, client: Client, commands: Iterable[Args]) -> None:
+        """Track all keys that a transaction has read. Its CLIENT TRACKING or CACHING ran after the reads."""
+        tracking = client.tracking
+        if tracking is not None and not tracking.broadcast:
+            tracking.caching = False
+            for args in commands:
+                self._remember(client, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0)
+
+    def _replies_late(self, client: Client) -> None:
         """Tell a client to drop its cache, behind the replies of this turn.
 
         Some of these replies are from an earlier turn, so their keys may have changed.
@@ -201,8 +211,7 @@ class TrackingTable(EffectReceiver):
             if client.tracking is not None:
                 self._tell(client, None)
 
-        if client.tracking is not None:
-            self._effects.when_delivered().when_resolved(tell)
+        self._effects.when_delivered().when_resolved(tell)
 
     def answered(self, client: Client, answer: Answer) -> None:
         """Note which keys a client has read, and which revisions are its own."""
@@ -215,7 +224,7 @@ class TrackingTable(EffectReceiver):
         if answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
         if group.replies:
-            self.replies_late(client)
+            self._replies_late(client)
         caching, tracking.caching = tracking.caching, False
         if tracking.broadcast:
             return
@@ -227,9 +236,12 @@ class TrackingTable(EffectReceiver):
         commands = reads + writes if reads and not group.reads[0][0] else writes + reads
         chosen = int(caching)  # CLIENT CACHING concerns the first command.
         for args, origin, seen in commands[:chosen] if tracking.opt_in else commands[chosen:]:
-            for key in self._keys_read(args, origin):
-                readers = self._by_key.setdefault(key, {})
-                readers[client.id] = max(readers.get(client.id, 0), revision + seen)
+            self._remember(client, self._keys_read(args, origin), revision + seen)
+
+    def _remember(self, client: Client, keys: Iterable[bytes], revision: int) -> None:
+        for key in keys:
+            readers = self._by_key.setdefault(key, {})
+            readers[client.id] = max(readers.get(client.id, 0), revision)
         self._forget_oldest()
 
     def _keys_read(self, args: Args, origin: int) -> list[bytes]:

@@ -20,6 +20,9 @@ PASS_STEPS_MAX: Final = 8192
 """Maximum number of steps in one pass, which take 4 to 8 ms. Clients with few commands may add the same
 number."""
 
+LOCAL_S_MAX: Final = 0.002
+"""How long a client may execute LOCAL commands in a turn. The last one may end later: INFO takes 1 ms."""
+
 TURN_STEPS_MIN: Final = 16
 """A turn counts as at least this many steps."""
 

@@ -162,6 +162,11 @@ def _client_lists(port: int) -> None:
         other.close()
 
 
+def _local_transactions(port: int) -> None:
+    for commands in (command(b"COMMAND", b"DOCS") * 300, command(b"INFO", b"everything") * 3000):
+        send_and_read(port, command(b"MULTI") + commands + command(b"EXEC") + END, until=ENDED)
+
+
 def _appends(port: int) -> None:
     piece = command(b"APPEND", b"attack:growing", b"x" * (256 * KIB))
     send_and_read(port, piece * 120 + END, until=ENDED, seconds=60.0)
@@ -453,6 +458,12 @@ FLOODS: Final[Sequence[Flood]] = (
         run=_caches,
         pause_s_max=0.5,
         memory_mib_max=600,
+    ),
+    Flood(
+        name="local",
+        text="transactions with 300 COMMAND DOCS and with 3,000 INFO",
+        run=_local_transactions,
+        pause_s_max=0.5,
     ),
     Flood(name="appends", text="120 APPENDs of 256 KB to one key", run=_appends, pause_s_max=0.2),
     Flood(

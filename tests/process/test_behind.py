@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.process.cluster import Cluster
+from tests.process.eventually import eventually
 from tests.process.ports import LOOPBACK
 from tests.process.wire import Connection
 
@@ -29,3 +30,16 @@ def test_exec_fails_if_an_absent_key_came_and_went(steady_cluster: Cluster, conn
     connection.send("EXEC")
     steady_cluster.resume(follower)
     assert connection.read() is None
+
+
+def test_no_message_overtakes_the_reply_to_exec(steady_cluster: Cluster, connection: Connection) -> None:
+    """CLIENT KILL waits for a node that stands still."""
+    leader, other = steady_cluster.leader(), steady_cluster.followers()[1]
+    connection.send("MULTI | SUBSCRIBE news | CLIENT KILL ID 999")
+    assert [connection.read() for _ in range(3)] == [b"OK", b"QUEUED", b"QUEUED"]
+    steady_cluster.pause(other)
+    connection.send("EXEC")
+    with steady_cluster.client(leader) as client:
+        eventually(lambda: client.publish("news", "text"))
+    assert connection.read() == [[b"subscribe", b"news", 1], 0]
+    assert connection.read() == [b"message", b"news", b"text"]

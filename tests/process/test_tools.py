@@ -132,3 +132,19 @@ def test_commands_are_counted_as_in_redis(shared_cluster: Cluster, tmp_path: Pat
 
     with redis_server(tmp_path) as theirs:
         assert counts(shared_cluster.nodes[1].client_port) == counts(port_of(theirs))
+
+
+def test_a_transaction_cannot_turn_replies_off(shared_cluster: Cluster) -> None:
+    with shared_cluster.client(1) as client:
+        transaction = client.pipeline()
+        transaction.execute_command("CLIENT", "REPLY", "SKIP")
+        with pytest.raises(redis.ResponseError, match="before MULTI"):
+            transaction.execute()
+
+
+def test_a_client_that_has_closed_its_side_continues_behind_an_element(shared_cluster: Cluster) -> None:
+    with socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port)) as stream:
+        connection = wire.Connection(stream)
+        connection.send("RPUSH last 1 | BLPOP last 0 | PING")
+        stream.shutdown(socket.SHUT_WR)
+        assert [connection.read() for _ in range(3)] == [1, [b"last", b"1"], b"PONG"]

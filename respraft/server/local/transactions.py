@@ -2,11 +2,13 @@
 
 The commands of a transaction gather on the connection (`transaction.py`). EXEC sends them through the log as
 one command. If none of them writes, they are one read. Local commands run afterwards, on this
-node.
+node. Other clients may have turns between them.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import Final
 
 from respraft.commands.definition import (
     ALL,
@@ -22,12 +24,19 @@ from respraft.commands.definition import (
 from respraft.commands.transactions import encode_transaction
 from respraft.commands.users import all_attributed
 from respraft.resp.errors import ReplyError, wrong_arity
-from respraft.resp.replies import NULL_ARRAY, OK, Reply
+from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
 from respraft.server.deferred import Deferred
 from respraft.server.local.view import Ask, ClientView, LocalReply, NoReply, ServerView
 from respraft.server.transaction import WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
+from respraft.server.turns import LOCAL_S_MAX, STEPS_A_SECOND
+
+LOCAL_REPLY_BYTES_MAX: Final = 2 << 20
+"""When the local commands of a transaction have longer replies, the remaining ones are refused. The replies
+are encoded in one turn, which takes up to 0.2 s."""
 
 _FLAGS = NO_SCRIPT | LOADING | STALE | FAST | ALLOW_BUSY
+_TRACKING: Final = (b"CLIENT TRACKING", b"CLIENT CACHING")
+_TOO_LONG: Final = ReplyError("ERR", "not executed: earlier replies are too long. Split the transaction")
 
 
 @command("MULTI", arity=1, flags=_FLAGS)
@@ -116,32 +125,68 @@ def _finish(
     others = iter(result)
     local = dict(transaction.local)
     merged = [None if position in local else next(others) for position in range(transaction.count)]
-    return _fill(server, client, merged, iter(transaction.local))
+    return _LocalCommands(server, client, transaction, merged).run()
 
 
-def _fill(
-    server: ServerView, client: ClientView, replies: list[Reply], local: Iterator[tuple[int, Args]]
-) -> LocalReply:
-    """Run local commands one after the other, and put each reply at its position."""
+class _LocalCommands:
+    """Runs the local commands of a transaction in order, and puts each reply at its position."""
 
-    def resume(position: int, reply: Reply) -> LocalReply:
-        replies[position] = reply
-        server.tracking.replies_late(client)
-        return _fill(server, client, replies, local)
+    def __init__(
+        self, server: ServerView, client: ClientView, transaction: Transaction, replies: list[Reply]
+    ) -> None:
+        self._server = server
+        self._client = client
+        self._transaction = transaction
+        self._replies = replies
+        self._left = deque(transaction.local)
+        self._reply_bytes = 0
+        client.hold_messages()
 
-    for position, args in local:
-        reply = _run_local(server, client, args)
-        assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
-        if isinstance(reply, Ask | Deferred):
-            return _after(reply, partial(resume, position))
-        replies[position] = reply
-    return replies
+    def run(self) -> LocalReply:
+        """Return all replies, or what the next command waits for."""
+        server = self._server
+        clock_s = server.slow_log.meter.clock_s
+        start_s = clock_s()
+        while self._left:
+            position, args = self._left.popleft()
+            is_full = self._reply_bytes > LOCAL_REPLY_BYTES_MAX
+            reply = _TOO_LONG if is_full else _run_local(server, self._client, args)
+            assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
+            if isinstance(reply, Ask | Deferred):
+                return _after(reply, partial(self._resume, position))
+            self._put(position, reply)
+            took_s = clock_s() - start_s
+            if took_s >= LOCAL_S_MAX and self._left:
+                turn = Deferred()
+                server.long_work.add(_after_steps(int(took_s * STEPS_A_SECOND), turn))
+                return _after(turn, lambda _reply: self.run())
+        if any(b" ".join(args[:2]).upper() in _TRACKING for _, args in self._transaction.local):
+            server.tracking.changed_in_transaction(self._client, self._transaction.commands)
+        return self._replies
+
+    def _resume(self, position: int, reply: Reply) -> LocalReply:
+        self._put(position, reply)
+        return self.run()
+
+    def _put(self, position: int, reply: Reply) -> None:
+        self._replies[position] = reply
+        self._reply_bytes += len(encode(reply, self._client.protocol))
+
+
+def _after_steps(steps: int, turn: Deferred) -> Iterator[int]:
+    """Count work that is done, and resolve `turn` when the other clients have had their turns."""
+    yield steps
+    turn.resolve(OK)
 
 
 def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     definition = server.accounts.check_for(client, at_exec=True)(args)  # The rules may have changed.
     if isinstance(definition, ReplyError):
         return definition
+    if definition.name == b"MONITOR":
+        return ReplyError("ERR", "MONITOR isn't allowed for DENY BLOCKING client")
+    if definition.name == b"CLIENT|REPLY" and args[2].lower() != b"on":
+        return ReplyError("ERR", "a transaction cannot turn replies off. Send CLIENT REPLY before MULTI")
     reply = server.execute_local(client, args, definition)
     if isinstance(reply, Deferred):
         server.unblock(client, None)  # WAIT does not wait inside of a transaction.

@@ -170,6 +170,10 @@ class ClientView(Protocol):
         """Send messages that are no replies."""
         ...
 
+    def hold_messages(self) -> None:
+        """Send messages only behind the reply to the present command."""
+        ...
+
     def renew_check(self) -> None:
         """Decide again which commands the client may send. Needed only before a late reply."""
         ...

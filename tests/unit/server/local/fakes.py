@@ -10,7 +10,7 @@ from typing import cast
 
 from respraft.commands.access_rules import User
 from respraft.commands.definition import Definition
-from respraft.commands.meter import Usage
+from respraft.commands.meter import Meter, Usage
 from respraft.commands.scripting import ScriptUsage
 from respraft.commands.table import CommandTable
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
@@ -122,7 +122,7 @@ def make_tracking() -> TrackingTable:
 
 def make_slow_log() -> SlowLog:
     """Return a log for which no command takes time."""
-    return SlowLog(None, lambda: CONFIG.client, lambda: 1.5, lambda _call: None)
+    return SlowLog(Meter(), lambda: CONFIG.client, lambda: 1.5, lambda _call: None)
 
 
 def make_effects() -> EffectQueue:
@@ -199,6 +199,9 @@ class FakeClient:
 
     def push(self, data: bytes) -> None:
         raise NotImplementedError
+
+    def hold_messages(self) -> None:
+        """Nothing overtakes here."""
 
     def renew_check(self) -> None: ...
 

@@ -11,8 +11,8 @@ import pytest
 from respraft.commands.settings import REPLICATED
 from respraft.keyspace.settings import DEFAULTS
 from respraft.raft.message import NOBODY
-from respraft.resp.errors import ReplyError, busy
-from respraft.resp.replies import OK, encode
+from respraft.resp.errors import busy
+from respraft.resp.replies import encode
 from respraft.server.history import SETTING
 from respraft.server.key_events import SETTING as KEY_EVENTS
 from respraft.server.local.view import Ask
@@ -207,15 +207,3 @@ def test_resetstat_lets_the_counters_of_info_begin_at_zero() -> None:
     assert b"total_commands_processed:99\r\n" in server.wire(b"INFO stats")
     assert server.wire(b"CONFIG RESETSTAT") == b"+OK\r\n"
     assert b"total_commands_processed:0\r\n" in server.wire(b"INFO stats")
-
-
-def test_a_refused_change_in_a_transaction_leaves_the_other_replies() -> None:
-    server, refusal = FakeServer(), ReplyError("CLUSTERDOWN", "No raft leader")
-    server.run(b"MULTI")
-    definition = server.table.named(b"config|set")
-    assert server.caller.transaction is not None and definition is not None
-    for change in (b"timeout 5", b"set-max-intset-entries 5", b"timeout 6"):
-        server.caller.transaction.add(definition, [b"CONFIG", b"SET", *change.split()])
-    asked = server.run(b"EXEC")
-    assert isinstance(asked, Ask)
-    assert asked.refused(refusal) == [OK, refusal, OK]
