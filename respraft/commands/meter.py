@@ -186,4 +186,8 @@ def _names_of(commands: Sequence[Args]) -> Mapping[bytes, int]:
     # A transaction may have no commands.
     if names and names[0] != AS and names.count(names[0]) == len(names):  # Without a hash of each name.
         return {names[0]: len(names)}
-    return Counter([original(args)[0] for args in commands] if AS in names else names)
+    counts: dict[bytes, int] = {}
+    for args in commands:
+        name = original(args)[0]
+        counts[name] = counts.get(name, 0) + 1
+    return counts

@@ -486,6 +486,8 @@ class Server(Connections):
     def _give(self, answers: Iterable[Answer]) -> None:
         """Give the answers of a turn to the clients."""
         self.accounts.renew_if_changed()  # Some answers may be forbidden by now.
+        answers = self.waiting.take_answers(answers)
+        self.answer_late()  # Workers come first, so that they wait again when the next pushes arrive.
         give(answers)
         self.answer_late()
         self.resume_paused()

@@ -32,6 +32,7 @@ from respraft.commands.effects import (
 from respraft.commands.meter import Meter
 from respraft.commands.users import attributed, refuse
 from respraft.keyspace.record import LIST, STREAM
+from respraft.node.answering import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError, wrong_type
@@ -227,6 +228,17 @@ class WaitingRoom:
     def on_effects_missed(self) -> None:
         """Try clients of all keys."""
         self._serve(list(self._queues))
+
+    def take_answers(self, answers: Iterable[Answer]) -> Iterable[Answer]:
+        """Take those answers of a turn that belong to tries, and return the others."""
+        if not self._by_client:
+            return answers
+        own: list[Answer] = []
+        others: list[Answer] = []
+        for answer in answers:
+            (own if isinstance(answer.client, Waiter) else others).append(answer)
+        give(own)
+        return others
 
     def answered(self, waiter: Waiter, answer: Answer) -> None:
         """Take the reply to a try, or to the last look."""
