@@ -251,18 +251,23 @@ def queues(cluster: Cluster, rounds: int, requests: int) -> str:
                 measured.setdefault(title, []).append(uvloop.run(running))
                 print(title, measured[title][-1], file=sys.stderr, flush=True)
     rows = [["queue over all nodes", "/s", "p50 ms", "p99 ms", "/s of LPUSH and RPOP", "p50 / SET"]]
-    medians: list[Figures] = []
-    for title, runs in measured.items():
+    series = list(measured.values())
+    for place, (title, runs) in enumerate(measured.items()):
         rps, p50, p99 = (
             statistics.median(getattr(one, name) for one in runs) for name in ("rps", "p50_ms", "p99_ms")
         )
-        medians.append(Figures(rps, p50, p99))
         compared = ["-", "-"]
-        if len(medians) % 3 == 0:
-            set_figures, pairs, _ = medians[-3:]
-            compared = [f"{rps / pairs.rps:.2f}", f"{p50 / set_figures.p50_ms:.2f}"]
+        if place % 3 == 2:
+            sets, pairs = series[place - 2 : place]
+            compared = [_ratios(runs, pairs, "rps"), _ratios(runs, sets, "p50_ms")]
         rows.append([title, f"{rps:,.0f}", f"{p50:.2f}", f"{p99:.2f}", *compared])
     return markdown(rows)
+
+
+def _ratios(runs: Sequence[Figures], references: Sequence[Figures], name: str) -> str:
+    """Divide each figure by that of the same round. Return the median and the range of these ratios."""
+    ratios = [getattr(one, name) / getattr(other, name) for one, other in zip(runs, references, strict=True)]
+    return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 @contextmanager
