@@ -121,7 +121,7 @@ class Context:
         self.log_time_ms = 0
         self.level, self.inside = 1, False  # Feature level; whether the command is a part of another one.
         self.work_left, self.work_max, self.bytes_left = 0, 0, COMMAND_BYTES_MAX
-        # Until the present log entry ends early. Scripts count here, too.
+        # Work and bytes left for this log entry, including its scripts. Below 0, the entry ends early.
         self.entry_work_left = self.entry_bytes_left = 0
         self.effects = Effects()
         self.large = large or LargeCollections()

@@ -176,7 +176,7 @@ class Definition:
     documentation: Mapping[str, Any] | None = None
     """See `command`."""
     counts_words: bool = False
-    """The function refuses a wrong number of words, because it has to do more then."""
+    """The function checks the number of words itself. EXEC does this, to end its transaction."""
     subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
     """By their second word, upper-case."""
     words_min: int = field(init=False)

@@ -24,7 +24,7 @@ DATABASE_CHANGED: Final = 1 << 8
 """All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no key event for that."""
 
 PASSED_ON: Final = 1 << 14
-"""No effect is of this kind. Who wants it also gets the effects of a push and of the pop behind it if the
+"""A flag, not a kind of effect. With it, a listener gets the effects of a push and the next pop even if the
 element has never been in the list (`passing.py`)."""
 
 ALL_EFFECTS: Final = (1 << 9) - 1 | PASSED_ON

@@ -61,7 +61,7 @@ class Finder:
         return None if definition is UNKNOWN or definition is self._access.attributed else definition
 
     def definition(self, args: Args) -> Definition:
-        """Return the definition of a command. If there is none, it refuses the command."""
+        """Return the definition of a command. An unknown command gets one that replies with an error."""
         definition = self._lookup(args[0])
         if definition is None and args[0] == self._transaction.name:
             return self._transaction

@@ -309,7 +309,7 @@ def _parse(
     ctx.open(SortedSet, key)  # Another type is refused before the options are looked at.
     if radius_at and centre is not None:
         _parse_radius(search, args[radius_at], args[radius_at + 1])
-    # The option that said this last. If it comes again, it replaces itself.
+    # The options that set the origin and the shape. If an option is repeated, its last value is used.
     origin = shape = args[0] if radius_at else b""
     at = first
     while at < len(args):

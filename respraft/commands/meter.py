@@ -55,7 +55,7 @@ class Usage:
         self.failed = 0
         """Calls of both kinds that replied with an error."""
         self.rejected = 0
-        """Requests that were refused before they ran. They are no calls."""
+        """Requests that were refused before they ran. They are not calls."""
         self.took_us = 0.0
         self.histogram = [0] * BUCKETS
 

@@ -4,7 +4,7 @@ A push brings the try of a waiting client with it, in the same log entry (`serve
 was empty before, it is empty behind both commands, too. Then nothing has to be stored, which is most of the
 work.
 
-Replies and the work that counts are those of the single commands. This must be so, because each node decides
+Replies and counted work must be the same as when the two commands run separately, because each node decides
 for itself how it runs an entry.
 """
 
@@ -27,7 +27,7 @@ PUSHES: Final = -2
 POPS: Final = -1
 """Stands there for the next command."""
 
-# Functions and not names: a command that its user may not run has its name, and another function.
+# Compare functions, because a forbidden command keeps its name but gets a different function.
 _PUSHES: Final = frozenset([lpush, rpush])
 _POPS: Final = frozenset([blpop, brpop])
 
@@ -50,7 +50,7 @@ def may_pass(push: Definition, args: Args, pop: Definition, pop_args: Args) -> b
 def pass_on(
     ctx: Context, keyspace: Keyspace, push: Definition, args: Args, pop: Definition, pop_args: Args
 ) -> list[Reply]:
-    """Run two commands for which `may_pass` is true if there is no such list, or else none of them. Return
+    """Run a push and a pop that `may_pass` accepts. If the list exists, run neither command. Return
     their replies."""
     key, element = args[1], args[2]
     record_bytes = VALUE_AT + _LIST_BYTES + len(element)

@@ -35,7 +35,7 @@ class Waits:
     """The wait ends with an error when a key or its consumer group is deleted."""
 
     def may_wait(self, args: list[bytes]) -> bool:
-        """Tell whether a call may have to wait. Also for a wrong time: the command refuses it."""
+        """Tell whether a call may have to wait. Also true for an invalid timeout, which is refused later."""
         if self.type != STREAM:
             return True  # Only XREAD and XREADGROUP have an option for it.
         try:
@@ -66,7 +66,7 @@ def waits_for(kind: int, position: int) -> Waits:
 
 
 def _only_key(args: list[bytes], key: bytes) -> list[bytes]:
-    """Return BLPOP key [key ...] timeout for one key. A try does not wait, so it has no time."""
+    """Return BLPOP key [key ...] timeout for one key. A try does not wait, so it needs no timeout."""
     return [args[0], key, b"0"]
 
 

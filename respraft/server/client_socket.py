@@ -137,7 +137,7 @@ class ClientSocket(asyncio.Protocol):
         self._writable = True  # False: the client must read replies before its next commands are executed.
         self._behind = False  # True: the socket has not accepted all replies.
         self._unread = UnreadReplies()
-        self._messages: bytearray | None = None  # Wait for a reply. None: messages leave at once.
+        self._messages: bytearray | None = None  # Held until the reply is sent. None: send at once.
         self._closing = False  # True: execute no more commands, and close when all replies are written.
 
     @property
@@ -211,7 +211,7 @@ class ClientSocket(asyncio.Protocol):
             self._weigh()
 
     def hold_messages(self) -> None:
-        """Send messages only behind the reply to the present command."""
+        """Send messages only after the reply to the current command."""
         if self._messages is None:
             self._messages = bytearray()
 

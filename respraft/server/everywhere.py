@@ -19,10 +19,10 @@ from respraft.server.copies import Loop
 from respraft.server.deferred import Deferred
 
 WAIT_S: Final = 1.0
-"""How long to wait for the other nodes. One may stand still, though its link is up."""
+"""How long to wait for the other nodes. A node may hang while its link is up."""
 
 SHORT_IDS: Final = 1000
-"""If a node has a lower id, the ids of its clients end with it. Clients of other nodes have long ids."""
+"""If a node id is below this limit, client ids end with the node id. Otherwise, client ids are long."""
 
 QUESTION: Final = 0
 ANSWER: Final = 1

@@ -24,7 +24,7 @@ BYTES_SHOWN: Final = 128
 """Of each argument in SLOWLOG, as in Redis."""
 
 _SECRETS: Final = {b"auth": (1, 2), b"requirepass": (1,), b"masterauth": (1,)}
-"""Options, and how far behind them the secrets are."""
+"""For each option: the positions of its secret arguments, counted from the option."""
 
 _ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in range(256) if not ord(" ") <= byte <= ord("~")} | {
     ord(character): escape

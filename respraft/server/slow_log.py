@@ -68,7 +68,7 @@ class SlowLog:
             meter: Tells which commands are slow.
             config: Returns the limits.
             time_s: Returns the Unix time.
-            call_soon: Runs a function behind the present turn.
+            call_soon: Runs a function after the current turn.
         """
         self.commands: deque[SlowCommand] = deque()
         """The newest one first."""
@@ -101,7 +101,7 @@ class SlowLog:
             self._add(args, round(took_us), client)
 
     def answered(self, client: Sender, group: CommandGroup) -> None:
-        """Give a client the slow commands of this turn that are in its group."""
+        """Record a client as the sender of this turn's slow commands that are in its group."""
         for args in _commands_of(group):
             entries = self.without_client.get(tuple(original(args)))
             if entries:

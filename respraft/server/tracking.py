@@ -118,7 +118,7 @@ class TrackingTable(EffectReceiver):
         self._find_client = find_client
         self._has_read = has_read
         self._clients: dict[Client, None] = {}
-        # For each key the ids of its readers, each with the revision behind the own writes that it has seen.
+        # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
         self._by_key: dict[bytes, dict[int, int]] = {}
         self._by_prefix: dict[bytes, dict[Client, None]] = {}  # Of broadcast mode.
         self._lengths: Counter[int] = Counter()  # How many of these prefixes have each length.
@@ -202,7 +202,7 @@ class TrackingTable(EffectReceiver):
                 self._remember(client, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0)
 
     def _replies_late(self, client: Client) -> None:
-        """Tell a client to drop its cache, behind the replies of this turn.
+        """Tell a client to drop its cache. Send this message after the replies of this turn.
 
         Some of these replies are from an earlier turn, so their keys may have changed.
         """
@@ -317,7 +317,7 @@ class TrackingTable(EffectReceiver):
                 continue
             if not _are_own(client.tracking, revisions):
                 self._tell(client, [key], encoded)
-            elif revisions[-1] < seen:  # The client has read the key behind its own change.
+            elif revisions[-1] < seen:  # The client has read the key after its own change.
                 self._by_key.setdefault(key, {})[client_id] = seen
 
     def _tell(

@@ -18,7 +18,7 @@ QueueName: TypeAlias = tuple[int, bytes]
 elements of a key."""
 
 KEY_BYTES: Final = 500
-"""Memory for such a key, besides its name."""
+"""Memory for each key that a client waits for, without the key's name."""
 
 
 class Waiter:
@@ -81,7 +81,7 @@ class Waiter:
         self.late = False
         """The time is over."""
         self.tried_late = False
-        """What is under way began when the time was over."""
+        """The current try or last look began after the timeout."""
         self.looks = False
         """It is the last look: a barrier that brings the own state up to date."""
         self.ending: Reply | None = None

@@ -120,7 +120,7 @@ def execute(
 
 
 def _runs_later(definition: Definition, reply: LocalReply) -> bool:
-    """Tell whether a command is counted later: behind a pause, or when the keyspace runs it."""
+    """Tell whether a command is counted later: after a pause, or when the keyspace runs it."""
     if not isinstance(reply, Ask):
         return definition.name == HELD
     return definition.name == TRANSACTION or any(

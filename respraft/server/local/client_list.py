@@ -119,7 +119,7 @@ def _listed(server: ServerView, args: Args) -> list[ClientView]:
 
 
 def _by_id(lines: list[bytes], words: Args) -> list[bytes]:
-    """Return the lines of these clients, in the order of the words."""
+    """Return the lines for the client ids in `words`, in this order."""
     by_id = {int(line[len(b"id=") : line.index(b" ")]): line for line in lines}
     return [by_id[id_] for id_ in map(parse_int64, words) if id_ in by_id]
 

@@ -31,7 +31,7 @@ from respraft.server.transaction import WATCHED_BYTES_MAX, WATCHED_MAX, Transact
 from respraft.server.turns import LOCAL_S_MAX, STEPS_A_SECOND
 
 LOCAL_REPLY_BYTES_MAX: Final = 2 << 20
-"""When the local commands of a transaction have longer replies, the remaining ones are refused. The replies
+"""Limit for all local replies of a transaction. Above it, further local commands are refused. The replies
 are encoded in one turn, which takes up to 0.2 s."""
 
 _FLAGS = NO_SCRIPT | LOADING | STALE | FAST | ALLOW_BUSY

@@ -171,7 +171,7 @@ class ClientView(Protocol):
         ...
 
     def hold_messages(self) -> None:
-        """Send messages only behind the reply to the present command."""
+        """Send messages only after the reply to the current command."""
         ...
 
     def renew_check(self) -> None:
