@@ -52,7 +52,7 @@ KEYS_BYTES_MAX: Final = 256 << 20
 """Memory for the keys that all clients of a node wait for."""
 
 TRIES_MAX: Final = 256
-"""Clients of one queue that are tried at once: 5 ms of work. The next ones follow when these are answered."""
+"""Clients of one queue that are tried at once: 5 ms of work. The other clients follow later."""
 
 RETRY_S: Final = 0.1
 """Pause after a try that was refused and not executed, for instance because there is no leader."""
@@ -332,8 +332,13 @@ class WaitingRoom:
             if not waiter.reply.resolved:
                 self._serve_queue(name, {waiter: None} if waiter.reads else self._queues[name][waiter.queue])
 
+    def _serve_soon(self, name: Name, queue_name: QueueName) -> None:
+        """Serve a queue in the next pass of the event loop."""
+        if not self._changed:
+            self._loop.call_soon(self._serve_changed)
+        self._changed[name, queue_name] = None
+
     def _serve_changed(self) -> None:
-        """Serve the queues that a client has left. The client may not have taken its element."""
         changed, self._changed = self._changed, {}
         for name, queue_name in changed:
             queue = self._queues.get(name, {}).get(queue_name)
@@ -369,16 +374,20 @@ class WaitingRoom:
         return [waiter for waiter, reply in zip(waiters, replies, strict=False) if not is_nil(reply)]
 
     def _due_readers(self, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
-        """Return the readers that would find something. Equal commands are rehearsed once."""
+        """Return readers that would find something. If there are many, the others follow in the next pass."""
         database, key = name
-        by_command: dict[tuple[bytes, ...], list[Waiter]] = {}
-        for waiter in queue:
-            if waiter.waited and not waiter.tried:
-                by_command.setdefault(tuple(waiter.command_for(key)), []).append(waiter)
+        finds: dict[tuple[bytes, ...], bool] = {}  # Equal commands are rehearsed once.
         due: list[Waiter] = []
-        for words, waiters in by_command.items():
-            if not is_nil(self._owner.rehearse([(database, list(words))])[0]):
-                due += waiters
+        for waiter in queue:
+            if len(due) == TRIES_MAX:
+                self._serve_soon(name, waiter.queue)
+                break
+            if waiter.waited and not waiter.tried:
+                words = tuple(waiter.command_for(key))
+                if words not in finds:
+                    finds[words] = not is_nil(self._owner.rehearse([(database, list(words))])[0])
+                if finds[words]:
+                    due.append(waiter)
         return due
 
     def _try_for(self, waiter: Waiter, key: bytes) -> None:
@@ -426,9 +435,7 @@ class WaitingRoom:
             if not queue:
                 del queues[waiter.queue]
             elif not waiter.reads:
-                if not self._changed:
-                    self._loop.call_soon(self._serve_changed)
-                self._changed[name, waiter.queue] = None
+                self._serve_soon(name, waiter.queue)  # The client may not have taken its element.
             if not queues:
                 del self._queues[name]
         self._keys_bytes -= waiter.keys_bytes

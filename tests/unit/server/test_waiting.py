@@ -18,7 +18,7 @@ from respraft.resp.replies import Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
 from respraft.server.waiter import KEY_BYTES
-from respraft.server.waiting import CHECK_S, KEYS_BYTES_MAX, KEYS_MAX, RETRY_S, WaitingRoom
+from respraft.server.waiting import CHECK_S, KEYS_BYTES_MAX, KEYS_MAX, RETRY_S, TRIES_MAX, WaitingRoom
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import FakeClient, FakeTimers
 
@@ -281,6 +281,18 @@ def test_the_work_for_a_client_does_not_grow_with_the_other_clients_of_its_strea
     node.finish()
     assert all(reply.resolved for reply in replies)
     assert node.rehearsed <= 3 * clients
+
+
+def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
+    node = Node()
+    replies = [node.wait("XREAD BLOCK 0 STREAMS s $") for _ in range(2 * TRIES_MAX + 1)]
+    node.tries, node.stands_still = 0, True
+    node("XADD s 1-1 a b")
+    node.room.on_effects(node.keyspace.effects)
+    assert node.tries == TRIES_MAX
+    node.keyspace.effects, node.stands_still = [], False
+    node.finish()
+    assert all(reply.resolved for reply in replies)
 
 
 _WAITS = [
