@@ -157,7 +157,7 @@ class ClientConnection(ClientSocket):
         self._closing = True
 
     def stop(self) -> None:
-        """Execute no more commands, answer those in flight, and close. Used when the node stops."""
+        """Execute no more commands, answer those in flight, and close."""
         self._closing = True
         self._queue.clear()
         if not self.in_flight:

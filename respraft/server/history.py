@@ -5,24 +5,26 @@ behind it. So a slow client holds up nobody else. A client that comes back names
 got.
 
 All changes of one command or transaction have one revision, and come in one message. A client gets only the
-changes of keys that its user may read.
+changes of keys that its user may read. After many changes that do not concern a client, it gets a message
+without events. So its last revision stays among those that the nodes remember.
 
 Remembering costs a little for each write. So a cluster begins with it at its first RAFT.WATCH, which changes
 the replicated setting `watch-history-max-revisions`.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from respraft.commands.access_rules import User
+from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
-from respraft.commands.glob import PatternMatcher
+from respraft.commands.glob import STEPS_PER_ELEMENT, PatternMatcher
 from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Push, encode
+from respraft.resp.replies import Push, Reply, encode
 from respraft.server.effects import EffectQueue
 
 SETTING: Final = "watch-history-max-revisions"
@@ -30,18 +32,30 @@ SETTING: Final = "watch-history-max-revisions"
 REVISIONS: Final = 100_000
 """What the first RAFT.WATCH sets: about 30 MB."""
 
+REVISION_BYTES: Final = 1000
+"""Average memory that a change may take. If changes are larger, a node remembers fewer of them. The limit is
+never below that for `REVISIONS` changes."""
+
+EVENT_BYTES: Final = 150
+"""Memory for an event, besides its key."""
+
+SKIPPED_MAX: Final = REVISIONS // 10
+"""After so many changes that do not concern a client, it gets a message without events."""
+
 PORTION: Final = 500
-"""Revisions that a client gets at once."""
+"""Steps for one client at once. A client always gets whole changes."""
+
+CHANGE_STEPS_MAX: Final = 1 << 16
+"""Steps for comparing the keys of one change with a pattern: 0.2 s at worst. Above it, the watch ends."""
 
 UNREAD_BYTES_MAX: Final = 1 << 20
 """A client gets nothing more while it has more unread bytes than this."""
 
-
 STEPS_AT_ONCE: Final = 5000
-"""Work in one pass of the event loop, about 5 ms. A change that is compared with a pattern is one step. The
-remaining clients get their changes in the next pass."""
+"""Work in one pass of the event loop, about 5 ms. An event with a short key is one step. The remaining
+clients get their changes in the next pass."""
 
-WHOLE_DATABASE: Final = (b"flushdb", b"swapdb")
+WHOLE_DATABASE: Final = ("flushdb", "swapdb")
 """Events that concern all keys of a database. They have an empty key, and go to all clients."""
 
 STEPS_TO_SEND: Final = 20
@@ -50,13 +64,30 @@ STEPS_TO_SEND: Final = 20
 RETRY_S: Final = 0.1
 """Pause before the next look at a client that does not read."""
 
+_TOO_SLOW: Final = ReplyError(
+    "ERR", "a change has too many long keys for this pattern. Use a shorter pattern, or watch without FROM"
+)
+
 
 class Change(NamedTuple):
     """What one command or transaction has changed."""
 
     revision: int
-    events: list[tuple[bytes, int, bytes]]
-    """Event, database and key, in order."""
+    events: list[KeyEffect]
+    key_bytes: int
+
+    @property
+    def memory_bytes(self) -> int:
+        """Memory for the events."""
+        return self.key_bytes + EVENT_BYTES * len(self.events)
+
+
+class _Portion(NamedTuple):
+    """What a client gets for some changes."""
+
+    data: bytes
+    changes: int
+    steps: int
 
 
 class Client(Protocol):
@@ -70,13 +101,15 @@ class Client(Protocol):
 
     def push(self, data: bytes) -> None: ...
 
+    def stop(self) -> None: ...
+
     def abort(self) -> None: ...
 
 
 class _Watch:
     """What a client watches, and how far it is."""
 
-    __slots__ = ("known", "matcher", "pattern", "position")
+    __slots__ = ("known", "matcher", "pattern", "position", "skipped")
 
     def __init__(self, pattern: bytes, position: int, known: int) -> None:
         self.known = known
@@ -84,6 +117,8 @@ class _Watch:
         self.pattern = pattern
         self.matcher = PatternMatcher(pattern)
         self.position = position
+        self.skipped = 0
+        """Changes since the client's last message."""
 
 
 class History(EffectReceiver):
@@ -110,6 +145,7 @@ class History(EffectReceiver):
         self._revisions_max = revisions_max
         self._call_later = call_later
         self._changes: list[Change] = []
+        self._memory_bytes = 0
         self._base = 0  # Position of the first one.
         self._known_from = 0  # All changes from this revision on are here.
         self._watches: dict[Client, _Watch] = {}  # The first one has its turn next.
@@ -182,6 +218,7 @@ class History(EffectReceiver):
     def _begin_anew(self) -> None:
         self._base += len(self._changes)
         self._changes = []
+        self._memory_bytes = 0
         self._known_from = self._applied_index() + 1 << PLACE_BITS
         for client in list(self._watches):
             client.abort()
@@ -191,19 +228,28 @@ class History(EffectReceiver):
         if not self._remembers:
             return
         for revision, group in groupby(effects, attrgetter("revision")):
-            events = [
-                (each.event.encode(), each.database, each.key) for each in group if each.kind & ALL_EFFECTS
-            ]
+            events = [each for each in group if each.kind & ALL_EFFECTS]
             if events:
-                self._changes.append(Change(revision, events))
-        most = self._revisions_max()
-        if len(self._changes) > 2 * most:
-            dropped = len(self._changes) - most
-            self._known_from = self._changes[dropped - 1].revision + 1
-            del self._changes[:dropped]
-            self._base += dropped
+                change = Change(revision, events, sum([len(each.key) for each in events]))
+                self._changes.append(change)
+                self._memory_bytes += change.memory_bytes
+        self._forget_oldest()
         if self._watches:
             self._schedule(0.0)
+
+    def _forget_oldest(self) -> None:
+        """Forget many changes at a time, because it is slow to shorten a list. Keep the newest change."""
+        changes, most = self._changes, self._revisions_max()
+        bytes_max = max(most, REVISIONS) * REVISION_BYTES
+        if len(changes) <= 2 * most and self._memory_bytes <= bytes_max:
+            return
+        dropped = 0
+        while len(changes) - dropped > (most if self._memory_bytes <= bytes_max // 2 else 1):
+            self._memory_bytes -= changes[dropped].memory_bytes
+            self._known_from = changes[dropped].revision + 1
+            dropped += 1
+        del changes[:dropped]
+        self._base += dropped
 
     def _schedule(self, delay_s: float) -> None:
         if not self._scheduled:
@@ -215,7 +261,7 @@ class History(EffectReceiver):
         bytes."""
         self._scheduled = False
         end = self._base + len(self._changes)
-        encoded: dict[tuple[bytes, int, int, User | None], bytes] = {}
+        portions: dict[tuple[bytes, int, int, User | None], _Portion] = {}
         waits = behind = False
         steps = 0
         for client, watch in list(self._watches.items()):
@@ -235,32 +281,55 @@ class History(EffectReceiver):
             else:
                 user = None if client.user.may_do_all else client.user
                 name = watch.pattern, watch.position, client.protocol, user
-                data = encoded.get(name)
-                if data is None:
-                    start = watch.position - self._base
-                    changes = self._changes[start : start + PORTION]
-                    data = encoded[name] = b"".join(_messages(changes, watch.matcher, client.protocol, user))
-                    steps += len(changes)
-                watch.position = min(end, watch.position + PORTION)
+                portion = portions.get(name)
+                if portion is None:
+                    portion = portions[name] = self._portion(watch, client.protocol, user)
+                    steps += portion.steps
+                steps += self._send(client, watch, portion)
                 behind = behind or watch.position < end
-                del self._watches[client]
-                self._watches[client] = watch
-                if data:
-                    client.push(data)
-                    steps += STEPS_TO_SEND
         if behind or waits:
             self._schedule(0.0 if behind else RETRY_S)
 
+    def _portion(self, watch: _Watch, protocol: int, user: User | None) -> _Portion:
+        """Encode the next changes. `user`: None if nothing is forbidden. The portion has no changes if the
+        first one takes too long."""
+        matcher = watch.matcher
+        start = watch.position - self._base
+        messages: list[bytes] = []
+        count = steps = 0
+        for revision, events, key_bytes in self._changes[start : start + PORTION]:
+            compare_steps = key_bytes * matcher.steps_per_byte // STEPS_PER_ELEMENT
+            if steps >= PORTION or compare_steps > CHANGE_STEPS_MAX:
+                break
+            steps += len(events) + compare_steps
+            count += 1
+            matching: list[Reply] = [
+                [each.event.encode(), each.database, each.key]
+                for each in events
+                if each.event in WHOLE_DATABASE
+                or (matcher.matches(each.key) and (user is None or user.may_read(each.key)))
+            ]
+            if matching:
+                messages.append(_message(revision, matching, protocol))
+        return _Portion(b"".join(messages), count, steps)
 
-def _messages(
-    changes: Sequence[Change], matcher: PatternMatcher, protocol: int, user: User | None
-) -> Iterator[bytes]:
-    """Yield the changes that a client gets. `user`: None if nothing is forbidden."""
-    for revision, events in changes:
-        matching = [
-            [event, database, key]
-            for event, database, key in events
-            if event in WHOLE_DATABASE or (matcher.matches(key) and (user is None or user.may_read(key)))
-        ]
-        if matching:
-            yield encode(Push([b"change", revision, matching]), protocol)
+    def _send(self, client: Client, watch: _Watch, portion: _Portion) -> int:
+        """Give a client a portion, and put it behind the other clients. Return the steps."""
+        del self._watches[client]
+        if not portion.changes:
+            client.push(encode(_TOO_SLOW, client.protocol))
+            client.stop()
+            return STEPS_TO_SEND
+        self._watches[client] = watch
+        watch.position += portion.changes
+        watch.skipped += portion.changes
+        if not portion.data and watch.skipped < SKIPPED_MAX:
+            return 0
+        watch.skipped = 0
+        last = self._changes[watch.position - self._base - 1]
+        client.push(portion.data or _message(last.revision, [], client.protocol))
+        return STEPS_TO_SEND
+
+
+def _message(revision: int, events: list[Reply], protocol: int) -> bytes:
+    return encode(Push([b"change", revision, events]), protocol)

@@ -178,6 +178,10 @@ class ClientView(Protocol):
         """Decide again which commands the client may send. Needed only before a late reply."""
         ...
 
+    def stop(self) -> None:
+        """Execute no more commands, and close when everything is sent."""
+        ...
+
     def abort(self) -> None:
         """Close the connection at once."""
         ...

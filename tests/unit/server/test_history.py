@@ -3,9 +3,12 @@
 from collections.abc import Callable
 from unittest.mock import patch
 
+import pytest
+
 from respraft.commands.access_rules import User, changed
 from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
 from respraft.server import history as module
 from respraft.server.effects import EffectQueue
@@ -28,14 +31,14 @@ class Watcher(FakeClient):
 
 
 def new_history(
-    revisions_max: Callable[[], int] = lambda: 1000,
+    revisions_max: Callable[[], int] = lambda: 1000, applied_index: Callable[[], int] = lambda: 0
 ) -> tuple[History, EffectQueue, list[Callable[[], None]]]:
     """Return a history, the effects that it follows, and what it wants to run later."""
     passes: list[Callable[[], None]] = []
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
     history = History(
         effects,
-        applied_index=lambda: 0,
+        applied_index=applied_index,
         revisions_max=revisions_max,
         call_later=lambda _delay_s, call: passes.append(call),
     )
@@ -140,3 +143,55 @@ def test_clients_are_disconnected_when_the_history_is_turned_off() -> None:
     settings["max"] = 0
     history.on_effects([KeyEffect(SETTINGS_CHANGED, "config-set", b"", 0, 1 << PLACE_BITS)])
     assert client.aborted
+
+
+def sets(index: int, *keys: bytes) -> list[KeyEffect]:
+    """Return the effects of a log entry with one MSET."""
+    return [KeyEffect(STRING_EVENT, "set", key, 0, index << PLACE_BITS) for key in keys]
+
+
+def test_a_node_remembers_fewer_changes_if_they_are_large() -> None:
+    applied = [0]
+    history, effects, _ = new_history(applied_index=lambda: applied[0])
+    key = bytes(module.REVISIONS * module.REVISION_BYTES // 10)
+    for index in range(1, 11):
+        effects.on_effects(sets(index, key))
+    applied[0] = 10
+    with pytest.raises(ReplyError, match=f"all changes after revision {6 << PLACE_BITS},"):
+        history.watch(Watcher(1), b"*", 1 << PLACE_BITS)
+    assert history.watch(Watcher(1), b"*", 6 << PLACE_BITS) == 6 << PLACE_BITS
+
+
+def test_a_client_gets_changes_with_many_keys_one_at_a_time() -> None:
+    history, effects, passes = new_history()
+    client = Watcher(1)
+    history.watch(client, b"*", None)
+    for index in (1, 2):
+        effects.on_effects(sets(index, *[b"k"] * module.PORTION))
+    for count in (1, 2):
+        passes.pop(0)()
+        assert client.pushed.count(b"change") == count
+
+
+def test_a_watch_ends_with_an_error_if_its_pattern_would_stall_the_node() -> None:
+    history, effects, passes = new_history()
+    slow, other = Watcher(1), Watcher(2)
+    history.watch(slow, b"*" + b"?" * 200 + b"x*", None)
+    history.watch(other, b"k*", None)
+    effects.on_effects(sets(1, b"k" * 1_000_000))
+    while passes:
+        passes.pop(0)()
+    assert slow.closes
+    assert slow.pushed.startswith(b"-ERR a change has too many long keys for this pattern")
+    assert b"change" in other.pushed
+
+
+def test_a_client_learns_the_revision_although_only_other_keys_change() -> None:
+    """Otherwise it would get COMPACTED after each disconnect."""
+    history, effects, passes = new_history(lambda: module.REVISIONS)
+    client, last = Watcher(1), module.SKIPPED_MAX
+    history.watch(client, b"quiet", None)
+    effects.on_effects([effect for index in range(last + 5) for effect in sets(1 + index, b"busy")])
+    while passes:
+        passes.pop(0)()
+    assert client.pushed == encode(Push([b"change", last << PLACE_BITS, []]), 2)

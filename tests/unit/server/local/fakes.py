@@ -205,6 +205,9 @@ class FakeClient:
 
     def renew_check(self) -> None: ...
 
+    def stop(self) -> None:
+        self.closes = True
+
     def abort(self) -> None:
         self.closes = True
 
