@@ -1,6 +1,6 @@
 """Write the files that are derived from the code, or from Redis: `make generate`.
 
-    conf/respraft.toml                from the keys and texts in respraft/config.py and config_raft.py
+    conf/respraft.toml                from the keys and texts in respraft/config*.py
     docs/commands.md                  from the definitions of the commands
     docs/respraft.1                   from the parser of the command line
     docs/operating.md, its alerts     from conf/alerts.yml
@@ -81,7 +81,7 @@ _HEADER: Final = """\
 # every key that has a default. respraft does not start with an unknown key or an impossible value; the error
 # says what is possible.
 #
-# `make generate` writes this file. The texts are in respraft/config.py and respraft/config_raft.py.
+# `make generate` writes this file. The texts are in respraft/config*.py.
 """
 
 
