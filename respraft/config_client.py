@@ -117,6 +117,17 @@ class ClientConfig:
     replies take half of this memory must read some of them before its next commands are executed. The default
     has room for client libraries that send a whole pipeline before they read a reply."""
 
+    subscriber_bytes_max: int = limit(32 * MIB, 0, 1 << 40)
+    """A subscriber or monitor that has more unread messages is disconnected, as in Redis. 0: only
+    `output_buffer_bytes_max` applies."""
+
+    subscriber_soft_bytes_max: int = limit(8 * MIB, 0, 1 << 40)
+    """A subscriber or monitor may have more unread messages than this only for `subscriber_soft_s`. 0: there
+    is no such limit."""
+
+    subscriber_soft_s: int = limit(60, 0, (1 << 31) - 1)
+    """Seconds for which a client may exceed `subscriber_soft_bytes_max`."""
+
     in_flight_bytes_max: int = limit(64 * MIB, KIB, 4 * GIB)
     """Maximum size of the writes of all clients that wait for their commit. Above it, the node reads no more
     requests until some of these writes are committed."""

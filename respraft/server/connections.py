@@ -33,6 +33,7 @@ from respraft.server.local.view import LocalReply
 from respraft.server.monitors import Monitors
 from respraft.server.pausing import Pause
 from respraft.server.slow_log import SlowLog
+from respraft.server.slow_readers import SlowReaders
 from respraft.server.subscriptions import Subscriptions
 from respraft.server.tracking import TrackingTable
 from respraft.server.turns import LongWork, Turns
@@ -83,6 +84,9 @@ class Connections(ABC):
         self.errors = ErrorCounts()
         meter = meter or Meter(time.perf_counter)
         self.slow_log = SlowLog(meter, lambda: self.client_config, time.time, self._loop.call_soon)
+        self.slow_readers = SlowReaders(
+            lambda: self.client_config, time_s=time.monotonic, warn=self.limited_log.warn
+        )
         self.gate = Gate(config, table, self.accounts)
         self._strangers: dict[int, ClientConnection] = {}  # Clients that have never logged in, oldest first.
         self._all_gone = asyncio.Event()  # Set while there are no clients.
@@ -170,6 +174,7 @@ class Connections(ABC):
     def disconnected(self, client: ClientConnection) -> None:
         """Remove a client. Its counters are added to the totals."""
         self._strangers.pop(client.id, None)
+        self.slow_readers.forget(client)
         if self._clients.pop(client.id, None) is not None:
             self._paused.pop(client.id, None)
             self._gone = sum_of(self._gone, [client])

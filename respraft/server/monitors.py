@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 from respraft.commands.definition import ADMIN, Args, Definition
 from respraft.commands.table import CommandTable
-from respraft.server.subscriptions import UNREAD_BYTES_MAX, Subscriber
+from respraft.server.slow_readers import SlowReaders, Subscriber
 
 REDACTED: Final = b"(redacted)"
 """Takes the place of user names and passwords."""
@@ -53,23 +53,23 @@ class Monitors:
     def __init__(
         self,
         table: CommandTable,
+        slow_readers: SlowReaders,
         *,
         time_s: Callable[[], float],
         when_used: Callable[[], None],
-        warn: Callable[[str], None],
     ) -> None:
         """Begin without monitors.
 
         Args:
             table: Says which commands must not be shown.
+            slow_readers: Sends the lines.
             time_s: Returns the Unix time.
             when_used: Called after the first monitor has come, and after the last one has gone.
-            warn: Logs a sentence.
         """
         self._table = table
         self._time_s = time_s
         self._when_used = when_used
-        self._warn = warn
+        self._slow_readers = slow_readers
         self._monitors: dict[Subscriber, None] = {}
 
     def __contains__(self, client: object) -> bool:
@@ -104,10 +104,7 @@ class Monitors:
         lines = [start + _quote(_shown(args)) for args in commands if self._is_public(args)]
         data = b"".join(lines)
         for monitor in list(self._monitors) if lines else ():
-            monitor.push(data)
-            if monitor.output_bytes > UNREAD_BYTES_MAX:
-                self._warn("a client that monitors was disconnected, because it reads too slowly")
-                monitor.abort()
+            self._slow_readers.send(monitor, data)
 
     def _is_public(self, args: Args) -> bool:
         definition = self._table.check(args)

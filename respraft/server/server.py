@@ -127,6 +127,7 @@ class Server(Connections):
         self.notices = notices = node.notices = Notices(node.notify)
         self.subscriptions = Subscriptions(
             self.effects,
+            self.slow_readers,
             tell=notices.sender(SUBSCRIBERS),
             call_soon=self._loop.call_soon,
             when_used=self._subscriptions_used,
@@ -146,7 +147,7 @@ class Server(Connections):
         self.tracking = TrackingTable(self.effects, self.table, self._clients.get, has_read)
         self.tracking.limit(self.client_config.tracking_keys_max)
         self.monitors = Monitors(
-            self.table, time_s=time.time, when_used=self._monitors_changed, warn=self.limited_log.warn
+            self.table, self.slow_readers, time_s=time.time, when_used=self._monitors_changed
         )
         if keyspace is not None:
             self._join(keyspace, notices)

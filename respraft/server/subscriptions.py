@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, islice
 from operator import itemgetter
-from typing import Final, Protocol, TypeAlias
+from typing import Final, TypeAlias
 
 from respraft.commands.effect import Message
 from respraft.commands.effects import MESSAGE, SHARD_MESSAGE
@@ -25,9 +25,7 @@ from respraft.resp.replies import Push, encode_all
 from respraft.server.effects import EffectQueue
 from respraft.server.neighbours import CHANNEL, PATTERN, SHARD_CHANNEL, Neighbours
 from respraft.server.patterns import Patterns
-
-UNREAD_BYTES_MAX: Final = 32 << 20
-"""A subscriber that has more unread messages is disconnected, as in Redis."""
+from respraft.server.slow_readers import SlowReaders, Subscriber
 
 NAMES_BYTES_MAX: Final = 64 << 20
 """Memory for the names that one client subscribes to. It is enough for 100,000 channels with short names."""
@@ -54,21 +52,6 @@ are disconnected."""
 
 MESSAGE_BYTES: Final = 300
 """Memory for such a message, besides its text."""
-
-
-class Subscriber(Protocol):
-    """A connection that gets messages."""
-
-    protocol: int
-
-    @property
-    def output_bytes(self) -> int: ...
-
-    def push(self, data: bytes) -> None:
-        """Send messages."""
-        ...
-
-    def abort(self) -> None: ...
 
 
 class Names:
@@ -132,6 +115,7 @@ class Subscriptions(EffectReceiver):
     def __init__(
         self,
         effects: EffectQueue,
+        slow_readers: SlowReaders,
         *,
         tell: Callable[[NodeId, bytes], None],
         call_soon: Callable[[Callable[[], None]], object],
@@ -142,6 +126,7 @@ class Subscriptions(EffectReceiver):
 
         Args:
             effects: Where messages come from.
+            slow_readers: Sends them.
             tell: Sends a notice to the server of another node.
             call_soon: Runs a function in the next pass of the event loop.
             when_used: Is told when there is a first subscriber, and when there is none any more.
@@ -158,6 +143,7 @@ class Subscriptions(EffectReceiver):
         self._late: deque[tuple[bytes, bytes]] = deque()
         self._late_bytes = 0
         self._effects = effects
+        self._slow_readers = slow_readers
         self._call_soon = call_soon
         self._when_used = when_used
         self._warn = warn
@@ -304,10 +290,7 @@ class Subscriptions(EffectReceiver):
 
     def _send(self, outgoing: "_Outgoing") -> None:
         for client, pieces in outgoing.items():
-            client.push(b"".join(pieces))
-            if client.output_bytes > UNREAD_BYTES_MAX:
-                self._warn("closed a subscriber: it does not read its messages")
-                client.abort()
+            self._slow_readers.send(client, b"".join(pieces))
 
     def on_effects(self, effects: Sequence[Message]) -> None:
         """Send the messages of a portion."""

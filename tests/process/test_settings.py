@@ -84,10 +84,12 @@ def test_config_rewrite_keeps_the_settings_of_a_node_and_the_comments(make_clust
     with cluster.client(1) as client:
         client.config_set("maxclients", 123)
         client.config_set("notify-keyspace-events", "KEA")
+        client.config_set("client-output-buffer-limit", "pubsub 3 2 1")
         client.config_rewrite()
     cluster.kill(1)
     cluster.start()
     with cluster.client(1, decode_responses=True) as client:
         assert client.config_get("maxclients") == {"maxclients": "123"}
         assert client.config_get("notify-keyspace-events") == {"notify-keyspace-events": "AKE"}
+        assert client.config_get("client-output*")["client-output-buffer-limit"].endswith("pubsub 3 2 1")
     assert file.read_text("utf-8").startswith("# the first node\n")

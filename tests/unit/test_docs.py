@@ -44,7 +44,7 @@ def test_modules_that_documents_name_exist() -> None:
 def test_the_operating_guide_names_each_setting_that_can_change() -> None:
     guide = (PROJECT / "docs/operating.md").read_text(encoding="utf-8")
     patterns = re.findall(r"`([\w*-]+)`", guide)
-    names = [*REPLICATED, *(name for name, setting in SETTINGS.items() if setting.key)]
+    names = [*REPLICATED, *(name for name, setting in SETTINGS.items() if setting.keys)]
     assert [name for name in names if not any(fnmatchcase(name, pattern) for pattern in patterns)] == []
 
 

@@ -100,7 +100,7 @@ def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     config = _present_config(server)
     if config.file is None:
         raise ReplyError("ERR", "The server is running without a config file")
-    keys = [setting.key for setting in SETTINGS.values() if setting.key]
+    keys = [key for setting in SETTINGS.values() for key in setting.keys]
     try:
         rewrite(config.file, "client", {key: getattr(config.client, key) for key in keys})
     except (OSError, ConfigError) as error:

@@ -8,19 +8,27 @@ A new setting needs one line in `SETTINGS`. Settings of the whole cluster are in
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, NamedTuple, NoReturn
 
 from respraft.commands.settings import INT32_MAX, Limits, parse_setting, refused
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
 from respraft.keyspace.record import DATABASES
+from respraft.resp.errors import ReplyError
 from respraft.server.key_events import normal_form
-from respraft.server.subscriptions import UNREAD_BYTES_MAX
 
 _DURABLE: Final = "every write is on disk before its reply, and nothing else is possible"
 _ENDS: Final = "each script ends within a second, so other clients never wait longer, and nobody need stop it"
 _MAJORITY: Final = "a majority of the nodes has each write before its reply"
 _NO_EVICTION: Final = "keys are never evicted. Give keys a deadline instead, for example with SET and EX"
 _IN_FILE: Final = "change it in the configuration file of this node, and start the node again"
+_SHARED_LIMIT: Final = (
+    "only the class pubsub has limits of its own. Other clients share client.output_buffer_bytes_max, which "
+    "is in the configuration file"
+)
+
+_SUBSCRIBER_KEYS: Final = ("subscriber_bytes_max", "subscriber_soft_bytes_max", "subscriber_soft_s")
+_SIZE: Final = Limits(0, 1 << 64, is_size=True)
 
 
 class Setting(NamedTuple):
@@ -31,8 +39,8 @@ class Setting(NamedTuple):
     change: Callable[[str, bytes, Config], Config]
     """Takes the setting's name, a new value and the present configuration. Returns the configuration with the
     new value, or raises ReplyError."""
-    key: str = ""
-    """The key in the section [client] that CONFIG REWRITE writes."""
+    keys: tuple[str, ...] = ()
+    """The keys in the section [client] that CONFIG REWRITE writes."""
 
 
 def _fixed(show: Callable[[Config], str | int], reason: str = _IN_FILE) -> Setting:
@@ -65,7 +73,7 @@ def _client_number(key: str, limits: Limits) -> Setting:
     def change(name: str, value: bytes, config: Config) -> Config:
         return _with_client(config, name, **{key: parse_setting(name, value, limits)})
 
-    return Setting(lambda config: getattr(config.client, key), change, key)
+    return Setting(lambda config: getattr(config.client, key), change, (key,))
 
 
 def _with_client(config: Config, name: str, **values: Any) -> Config:
@@ -83,8 +91,34 @@ def _change_key_events(name: str, value: bytes, config: Config) -> Config:
 
 
 def _change_memory(name: str, value: bytes, config: Config) -> Config:
-    if parse_setting(name, value, Limits(0, 1 << 64, is_size=True)):
+    if parse_setting(name, value, _SIZE):
         raise refused(name, "data is limited by the disk and not by memory, so only 0 is possible")
+    return config
+
+
+def _show_output_limits(config: Config) -> str:
+    hard, soft, seconds = (getattr(config.client, key) for key in _SUBSCRIBER_KEYS)
+    return f"normal 0 0 0 slave 0 0 0 pubsub {hard} {soft} {seconds}"
+
+
+def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
+    """Take four words for each class of clients: its name, hard limit, soft limit and seconds."""
+    words = value.split()
+    if len(words) % 4:
+        raise refused(name, "Wrong number of arguments in buffer limit configuration.")
+    for start in range(0, len(words), 4):
+        kind, *numbers = words[start : start + 4]
+        if kind.lower() not in (b"normal", b"slave", b"replica", b"pubsub"):
+            raise refused(name, "Invalid client class specified in buffer limit configuration.")
+        try:
+            limits = list(map(partial(parse_setting, name), numbers, (_SIZE, _SIZE, Limits(0, INT32_MAX))))
+        except ReplyError:
+            reason = "Error in hard, soft or soft_seconds setting in buffer limit configuration."
+            raise refused(name, reason) from None
+        if kind.lower() == b"pubsub":
+            config = _with_client(config, name, **dict(zip(_SUBSCRIBER_KEYS, limits, strict=True)))
+        elif any(limits):
+            raise refused(name, _SHARED_LIMIT)
     return config
 
 
@@ -94,10 +128,7 @@ SETTINGS: Final = {
     "appendonly": _always("yes", _DURABLE),
     "bind": _fixed(lambda config: parse_address(config.client.listen)[0]),
     "busy-reply-threshold": _always(5000, _ENDS),
-    "client-output-buffer-limit": _always(
-        f"normal 0 0 0 slave 0 0 0 pubsub {UNREAD_BYTES_MAX} 0 0",
-        "all clients of a node share client.output_buffer_bytes_max, which is in its configuration file",
-    ),
+    "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),
     "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),
     "cluster-enabled": _immutable("no"),  # Clients would use the protocol of Redis Cluster.
     "daemonize": _immutable("no"),
@@ -117,7 +148,7 @@ SETTINGS: Final = {
     "notify-keyspace-events": Setting(
         lambda config: normal_form(config.client.notify_keyspace_events),
         _change_key_events,
-        "notify_keyspace_events",
+        ("notify_keyspace_events",),
     ),
     "port": _fixed(lambda config: parse_address(config.client.listen)[1]),
     "protected-mode": _fixed(lambda config: "no" if config.client.trust_network else "yes"),

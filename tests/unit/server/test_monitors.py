@@ -6,7 +6,7 @@ import pytest
 
 from respraft.server.local import COMMANDS
 from respraft.server.monitors import SHOWN_BYTES_MAX, Monitors
-from respraft.server.subscriptions import UNREAD_BYTES_MAX
+from tests.unit.server.local.fakes import CONFIG, make_slow_readers
 
 
 @dataclass(eq=False)
@@ -29,9 +29,9 @@ def make_monitors(used: list[bool] | None = None) -> Monitors:
     changes: list[bool] = [] if used is None else used
     monitors = Monitors(
         COMMANDS,
+        make_slow_readers(),
         time_s=lambda: 12.5,
         when_used=lambda: changes.append(bool(monitors)),
-        warn=lambda _text: None,
     )
     return monitors
 
@@ -79,7 +79,7 @@ def test_a_monitor_does_not_see_administration_and_wrong_commands(line: str) -> 
 
 
 def test_a_slow_monitor_is_disconnected() -> None:
-    monitors, monitor = make_monitors(), Client(output_bytes=UNREAD_BYTES_MAX + 1)
+    monitors, monitor = make_monitors(), Client(output_bytes=CONFIG.client.subscriber_bytes_max + 1)
     monitors.add(monitor)
     monitors.show(Client(), [[b"PING"]])
     assert monitor.closed

@@ -14,7 +14,7 @@ from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
 from respraft.server.patterns import CHANNEL_BYTES_MAX
 from respraft.server.subscriptions import Subscriptions
-from tests.unit.server.local.fakes import FakeClient, FakeServer
+from tests.unit.server.local.fakes import FakeClient, FakeServer, make_slow_readers
 
 
 @pytest.fixture(autouse=True)
@@ -40,6 +40,7 @@ def make_subscriptions(steps: list[Callable[[], None]]) -> Subscriptions:
     """Return subscriptions that add to `steps` what is to run in the next pass of the event loop."""
     return Subscriptions(
         EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None),
+        make_slow_readers(),
         tell=lambda _peer, _data: None,
         call_soon=steps.append,
         when_used=lambda _used: None,

@@ -39,6 +39,7 @@ from respraft.server.local.status import (
 from respraft.server.local.view import Ask, ClientView, LocalReply, NoReply
 from respraft.server.monitors import Monitors
 from respraft.server.slow_log import SlowLog
+from respraft.server.slow_readers import SlowReaders
 from respraft.server.subscriptions import Subscriptions
 from respraft.server.tracking import Tracking, TrackingTable
 from respraft.server.transaction import Transaction, Watch
@@ -130,10 +131,16 @@ def make_effects() -> EffectQueue:
     return EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
 
 
+def make_slow_readers() -> SlowReaders:
+    """Return the default limits for subscribers. No time passes."""
+    return SlowReaders(lambda: CONFIG.client, time_s=lambda: 0.0, warn=lambda _text: None)
+
+
 def make_subscriptions() -> Subscriptions:
     """Return subscriptions that get no messages."""
     return Subscriptions(
         make_effects(),
+        make_slow_readers(),
         tell=lambda _peer, _data: None,
         call_soon=lambda _call: None,
         when_used=lambda _used: None,
@@ -287,7 +294,7 @@ class FakeServer:
     pause: FakePause = field(default_factory=FakePause)
     monitors: Monitors = field(
         default_factory=lambda: Monitors(
-            COMMANDS, time_s=lambda: 1.5, when_used=lambda: None, warn=lambda _text: None
+            COMMANDS, make_slow_readers(), time_s=lambda: 1.5, when_used=lambda: None
         )
     )
     turns: list[Callable[[], None]] = field(default_factory=list)

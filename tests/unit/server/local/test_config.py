@@ -88,6 +88,16 @@ CONFIG SET notify-keyspace-events AKE
 CONFIG GET notify-keyspace-events
 CONFIG SET notify-keyspace-events ''
 CONFIG GET notify-keyspace-events
+CONFIG SET client-output-buffer-limit ''
+CONFIG SET client-output-buffer-limit 'wrong number'
+CONFIG SET client-output-buffer-limit 'master 1mb 1mb 60'
+CONFIG SET client-output-buffer-limit 'normal 1mbs 1mb 60'
+CONFIG SET client-output-buffer-limit 'pubsub 1mb 1mb 60s'
+CONFIG SET client-output-buffer-limit 'pubsub 1mb 1mb -1'
+CONFIG SET client-output-buffer-limit 'replica 0 0 0'
+CONFIG GET client-output-buffer-limit
+CONFIG SET client-output-buffer-limit 'normal 0 0 0 PubSub 5mb 6k 80'
+CONFIG GET client-output-buffer-limit
 CONFIG SET save ''
 CONFIG GET save
 CONFIG SET appendonly yes
@@ -116,6 +126,11 @@ def test_what_redis_benchmark_asks_for() -> None:
     server = FakeServer()
     assert server.wire(b"CONFIG GET save") == b"*2\r\n$4\r\nsave\r\n$0\r\n\r\n"
     assert server.wire(b"CONFIG GET appendonly") == b"*2\r\n$10\r\nappendonly\r\n$3\r\nyes\r\n"
+
+
+def test_only_subscribers_have_limits_of_their_own_for_unread_bytes() -> None:
+    reply = FakeServer().run_words([b"CONFIG", b"SET", b"client-output-buffer-limit", b"normal 1mb 0 0"])
+    assert "Other clients share client.output_buffer_bytes_max" in str(reply)
 
 
 def test_patterns() -> None:
