@@ -144,7 +144,9 @@ class Server(Connections):
         )
         self.downloads = Downloads(node.states)
         has_read = None if keyspace is None else keyspace.has_read
-        self.tracking = TrackingTable(self.effects, self.table, self._clients.get, has_read)
+        self.tracking = TrackingTable(
+            self.effects, self.table, self._clients.get, subscribes=self.subscriptions.has, has_read=has_read
+        )
         self.tracking.limit(self.client_config.tracking_keys_max)
         self.monitors = Monitors(
             self.table, self.slow_readers, time_s=time.time, when_used=self._monitors_changed

@@ -6,9 +6,9 @@ key changes, and forgets the key. In broadcast mode a client hears of all change
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
 """
 
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from respraft.commands.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.commands.effect import KeyEffect
@@ -36,6 +36,15 @@ PREFIX_BYTES_MAX: Final = 256
 
 ALL_PREFIXES_MAX: Final = 200_000
 """Prefixes that all clients of a node together can have: about 100 MB."""
+
+TABLE_BYTES_MAX: Final = 128 << 20
+"""Memory for the names and the readers of tracked keys. Above it, the oldest keys are forgotten."""
+
+READER_BYTES: Final = 50
+"""Memory for each reader of a key."""
+
+FORGOTTEN_AT_ONCE: Final = 1000
+"""Keys that are forgotten in one pass of the event loop, besides one for each key that was just read."""
 
 OWN_GROUPS: Final = 64
 """Groups of a client whose effects may still be under way. See `Tracking.own`."""
@@ -103,6 +112,8 @@ class TrackingTable(EffectReceiver):
         effects: EffectQueue,
         table: CommandTable,
         find_client: Callable[[int], Client | None],
+        *,
+        subscribes: Callable[[Any], bool],
         has_read: Callable[[int], bool] | None = None,
     ) -> None:
         """Begin without clients. Effects are only collected while there are some.
@@ -111,15 +122,20 @@ class TrackingTable(EffectReceiver):
             effects: Where changes of keys come from.
             table: Knows which arguments are keys.
             find_client: Returns a connection by its id.
+            subscribes: Tells whether a connection has subscriptions.
             has_read: Tells whether a script has read keys (`KeyspaceMachine.has_read`).
         """
         self._effects = effects
         self._table = table
         self._find_client = find_client
+        self._subscribes = subscribes
         self._has_read = has_read
         self._clients: dict[Client, None] = {}
         # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
-        self._by_key: dict[bytes, dict[int, int]] = {}
+        self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
+        self._keys_bytes = 0
+        self._readers_total = 0
+        self._to_forget = 0  # Most keys that the next `_forget_oldest` forgets. 0: it is not going to run.
         self._by_prefix: dict[bytes, dict[Client, None]] = {}  # Of broadcast mode.
         self._lengths: Counter[int] = Counter()  # How many of these prefixes have each length.
         self._prefixes_total = 0  # Of all clients together.
@@ -132,7 +148,7 @@ class TrackingTable(EffectReceiver):
         """Return what INFO says of the table."""
         return {
             "tracking_total_keys": len(self._by_key),
-            "tracking_total_items": sum(map(len, self._by_key.values())),
+            "tracking_total_items": self._readers_total,
             "tracking_total_prefixes": len(self._by_prefix),
         }
 
@@ -163,7 +179,7 @@ class TrackingTable(EffectReceiver):
         client.tracking = None
         del self._clients[client]
         if not self._clients:
-            self._by_key.clear()
+            self._forget_keys()
             self._effects.listen(self, 0)
 
     def _forget_prefixes(self, client: Client) -> None:
@@ -199,7 +215,9 @@ class TrackingTable(EffectReceiver):
         if tracking is not None and not tracking.broadcast:
             tracking.caching = False
             for args in commands:
-                self._remember(client, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0)
+                self._remember(
+                    client.id, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0
+                )
 
     def _replies_late(self, client: Client) -> None:
         """Tell a client to drop its cache. Send this message after the replies of this turn.
@@ -236,13 +254,17 @@ class TrackingTable(EffectReceiver):
         commands = reads + writes if reads and not group.reads[0][0] else writes + reads
         chosen = int(caching)  # CLIENT CACHING concerns the first command.
         for args, origin, seen in commands[:chosen] if tracking.opt_in else commands[chosen:]:
-            self._remember(client, self._keys_read(args, origin), revision + seen)
+            self._remember(client.id, self._keys_read(args, origin), revision + seen)
 
-    def _remember(self, client: Client, keys: Iterable[bytes], revision: int) -> None:
+    def _remember(self, client_id: int, keys: Sequence[bytes], revision: int) -> None:
         for key in keys:
-            readers = self._by_key.setdefault(key, {})
-            readers[client.id] = max(readers.get(client.id, 0), revision)
-        self._forget_oldest()
+            readers = self._by_key.get(key)
+            if readers is None:
+                readers = self._by_key[key] = {}
+                self._keys_bytes += len(key)
+            self._readers_total += client_id not in readers
+            readers[client_id] = max(readers.get(client_id, 0), revision)
+        self._forget_later(len(keys))
 
     def _keys_read(self, args: Args, origin: int) -> list[bytes]:
         """Return the keys that a command has read. `origin` is that of a script; 0: it may have read."""
@@ -260,12 +282,32 @@ class TrackingTable(EffectReceiver):
     def limit(self, keys_max: int) -> None:
         """Remember so many keys at most; 0: any number."""
         self._keys_max = keys_max
-        self._forget_oldest()
+        self._forget_later(0)
+
+    @property
+    def _is_too_large(self) -> bool:
+        size = self._keys_bytes + READER_BYTES * self._readers_total
+        return len(self._by_key) > self._keys_max > 0 or size > TABLE_BYTES_MAX
+
+    def _forget_later(self, added: int) -> None:
+        """Forget keys above the limits after the replies of this turn, which may have their values."""
+        if self._to_forget:
+            self._to_forget += added
+        elif self._is_too_large:
+            self._to_forget = FORGOTTEN_AT_ONCE + added
+            self._effects.when_delivered().when_resolved(lambda _reply: self._forget_oldest())
 
     def _forget_oldest(self) -> None:
-        """Forget keys above the limit. Their clients are told, as if the keys had changed."""
-        while len(self._by_key) > self._keys_max > 0:
+        """Forget keys above the limits. Their clients are told, as if the keys had changed."""
+        while self._to_forget and self._is_too_large:
+            self._to_forget -= 1
             self._tell_readers(next(iter(self._by_key)), [0])
+        self._to_forget = 0
+        self._forget_later(0)
+
+    def _forget_keys(self) -> None:
+        self._by_key.clear()
+        self._keys_bytes = self._readers_total = 0
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Tell clients which keys have changed."""
@@ -279,7 +321,7 @@ class TrackingTable(EffectReceiver):
 
     def on_effects_missed(self) -> None:
         """Tell all clients that any key may have changed."""
-        self._by_key.clear()
+        self._forget_keys()
         for client in list(self._clients):
             self._tell(client, None)
 
@@ -287,11 +329,12 @@ class TrackingTable(EffectReceiver):
         """Tell the clients of changed keys. Each key comes with the revisions of its changes."""
         for key, revisions in changed.items():
             self._tell_readers(key, revisions)
+        oldest = min([revisions[0] for revisions in changed.values()])
         for prefix, keys in self._with_prefixes(changed):
             encoded: dict[int, bytes] = {}
             for client in self._by_prefix[prefix]:
                 tracking = client.tracking
-                if tracking is None or not tracking.no_loop:
+                if tracking is None or not tracking.own or tracking.own[-1].stop <= oldest:
                     self._tell(client, keys, encoded)
                 elif news := [key for key in keys if not _are_own(tracking, changed[key])]:
                     self._tell(client, news)
@@ -310,15 +353,20 @@ class TrackingTable(EffectReceiver):
 
     def _tell_readers(self, key: bytes, revisions: list[int]) -> None:
         """Tell the clients that have read a key, and forget it."""
+        readers = self._by_key.pop(key, None)
+        if readers is None:
+            return
+        self._keys_bytes -= len(key)
+        self._readers_total -= len(readers)
         encoded: dict[int, bytes] = {}
-        for client_id, seen in self._by_key.pop(key, {}).items():
+        for client_id, seen in readers.items():
             client = self._find_client(client_id)
             if client is None or client.tracking is None or client.tracking.broadcast:
                 continue
             if not _are_own(client.tracking, revisions):
                 self._tell(client, [key], encoded)
             elif revisions[-1] < seen:  # The client has read the key after its own change.
-                self._by_key.setdefault(key, {})[client_id] = seen
+                self._remember(client_id, [key], seen)
 
     def _tell(
         self, client: Client, keys: list[bytes] | None, encoded: dict[int, bytes] | None = None
@@ -337,7 +385,8 @@ class TrackingTable(EffectReceiver):
             tracking.broken = True
             if client.protocol == RESP3:
                 client.push(encode(Push([b"tracking-redir-broken", tracking.redirect]), RESP3))
-        elif receiver.protocol == RESP3 or receiver is not client:
+        elif receiver.protocol == RESP3 or (receiver is not client and self._subscribes(receiver)):
+            # Other connections with RESP2 would take the message for a reply.
             protocol = receiver.protocol
             data = encoded.get(protocol) if encoded is not None else None
             if data is None:

@@ -1,5 +1,6 @@
 """What clients in broadcast mode hear of, and what one client may ask for."""
 
+from collections.abc import Callable
 from unittest.mock import patch
 
 import pytest
@@ -74,10 +75,73 @@ def test_an_own_change_does_not_hide_the_change_of_another_client() -> None:
 def test_a_client_drops_its_cache_if_its_pipeline_took_several_log_entries() -> None:
     client = Cache(1, protocol=RESP3)
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda call: call())
-    table = module.TrackingTable(effects, COMMANDS, lambda _id: client)
+    table = module.TrackingTable(effects, COMMANDS, lambda _id: client, subscribes=bool)
     table.begin(client, module.Tracking())
     group = CommandGroup(client, 0, [[b"INCR", b"a"], [b"INCR", b"b"]], [(0, [b"GET", b"k"])], 0)
     table.submitted(client, group)
     group.keep([b"value", 1])
     table.answered(client, Answer(client, 3, [b"value", 1, 1], index=2))
     assert client.pushed == encode(Push([b"invalidate", None]), RESP3)
+
+
+class Node:
+    """A table with two clients. The first one tracks keys."""
+
+    def __init__(self) -> None:
+        self.clients = {1: Cache(1, protocol=RESP3), 2: Cache(2)}
+        self.subscribers: list[Cache] = []
+        self._passes: list[Callable[[], None]] = []
+        effects = EffectQueue(want=lambda _kinds: None, call_soon=self._passes.append)
+        self.table = module.TrackingTable(
+            effects, COMMANDS, self.clients.get, subscribes=self.subscribers.__contains__
+        )
+        self.tracking = module.Tracking()
+        self.table.begin(self.clients[1], self.tracking)
+
+    def read(self, *keys: bytes) -> None:
+        client = self.clients[1]
+        self.table.submitted(client, CommandGroup(client, 0, [], [(0, [b"MGET", *keys])], 0))
+        self.table.answered(client, Answer(client, 1, [None]))
+
+    def finish(self) -> None:
+        while self._passes:
+            self._passes.pop(0)()
+
+
+@pytest.mark.parametrize("subscribes", [True, False])
+def test_a_connection_with_resp2_gets_invalidations_only_if_it_subscribes(subscribes: bool) -> None:
+    node = Node()
+    node.tracking.redirect = 2
+    node.subscribers += [node.clients[2]] * subscribes
+    node.read(b"k")
+    node.table.on_effects([KeyEffect(STRING_EVENT, "set", b"k", 0, 1 << 20)])
+    assert bool(node.clients[2].pushed) == subscribes
+
+
+def test_a_full_table_forgets_a_key_only_after_the_reply_with_its_value() -> None:
+    node = Node()
+    node.table.limit(1)
+    node.read(b"old", b"new")
+    assert not node.clients[1].pushed
+    node.finish()
+    assert node.clients[1].pushed == encode(Push([b"invalidate", [b"old"]]), RESP3)
+
+
+def test_a_lower_limit_is_reached_in_several_passes() -> None:
+    node = Node()
+    node.read(*[b"%d" % number for number in range(3 * module.FORGOTTEN_AT_ONCE)])
+    node.table.limit(2)
+    node.finish()
+    assert node.table.counts() == {
+        "tracking_total_keys": 2,
+        "tracking_total_items": 2,
+        "tracking_total_prefixes": 0,
+    }
+
+
+def test_the_table_has_fewer_keys_if_they_are_long() -> None:
+    node = Node()
+    node.read(b"first")
+    node.read(bytes(module.TABLE_BYTES_MAX - module.READER_BYTES))
+    node.finish()
+    assert node.clients[1].pushed == encode(Push([b"invalidate", [b"first"]]), RESP3)

@@ -118,7 +118,7 @@ def make_history() -> History:
 def make_tracking() -> TrackingTable:
     """Return a table that hears of no changes."""
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    return TrackingTable(effects, COMMANDS, lambda _id: None)
+    return TrackingTable(effects, COMMANDS, lambda _id: None, subscribes=bool)
 
 
 def make_slow_log() -> SlowLog:
