@@ -25,6 +25,8 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.machine import Command
 from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP2, encode
+from respraft.resp.requests import RequestParser
 from respraft.server.accounts import Accounts
 from respraft.server.effects import EffectQueue
 from respraft.server.error_counts import ErrorCounts
@@ -118,19 +120,23 @@ class UnreadReplies:
 class ClientSocket(asyncio.Protocol):
     """Reads, writes and closes the socket of one client. `ClientConnection` adds the commands."""
 
-    def __init__(self, owner: Owner, queue: RequestQueue) -> None:
+    def __init__(self, owner: Owner, parser: RequestParser, queue: RequestQueue) -> None:
         """Wait for the transport.
 
         Args:
             owner: The server.
+            parser: Of the queue. After an invalid request, the connection is closed.
             queue: The requests of this client. It decides whether the socket is read.
         """
         self.address = ""
         self.local_address = ""
+        self.protocol = RESP2
+        self.reply_mode = "on"
         self.output_bytes_total = 0
         self.held_bytes = 0
         """Memory that this client uses, including requests. Updated when it changes much."""
         self._owner = owner
+        self._parser = parser
         self._queue = queue
         self._transport: asyncio.Transport | None = None
         self._reading = True
@@ -139,6 +145,7 @@ class ClientSocket(asyncio.Protocol):
         self._unread = UnreadReplies()
         self._messages: bytearray | None = None  # Held until the reply is sent. None: send at once.
         self._closing = False  # True: execute no more commands, and close when all replies are written.
+        self._ended = False  # True: the client sends nothing more. Close when all commands are answered.
 
     @property
     def connected(self) -> bool:
@@ -269,3 +276,27 @@ class ClientSocket(asyncio.Protocol):
         """Log a problem with this client. The port is left out, so that `LimitedLog` recognises
         repetitions."""
         self._owner.limited_log.warn(f"client at {host_of(self.address)} {text}")
+
+    # -- Closing -------------------------------------------------------------------------------------
+
+    def _when_idle(self) -> None:
+        """Close the connection if the client, the server or an error has asked for that. No group is in
+        flight."""
+        if self._transport is None:
+            return
+        if self._parser.error is not None and not self._queue.commands and not self._closing:
+            self._close_after_violation()
+        elif self._closing or (self._ended and self._queue.empty):
+            self._transport.close()
+
+    def _close_after_violation(self) -> None:
+        """Close the connection because of an invalid request. All commands before it have been answered."""
+        violation = self._parser.error
+        assert violation is not None, "the caller has checked this"
+        if self._closing or self._transport is None:
+            return
+        self._closing = True
+        self._warn(f"closed: {violation.text!r}")
+        if violation.reply is not None and self.reply_mode == "on":
+            self._transport.write(encode(violation.reply, self.protocol))
+        self._transport.close()

@@ -27,7 +27,7 @@ from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import RESP2, Reply, Several, encode, encode_all
+from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.accounts import still_allowed
 from respraft.server.client_socket import ClientSocket, Owner
@@ -61,14 +61,13 @@ class ClientConnection(ClientSocket):
             client_id: A number that no other client of this process has had.
             limits: Limits for requests.
         """
-        self._parser = RequestParser(limits)
+        parser = RequestParser(limits)
         most = owner.client_config.group_commands_max
         self._slow_log = owner.slow_log
-        queue = RequestQueue(owner.table, self._parser, most, owner.slow_log.meter, owner.may_only_read)
-        super().__init__(owner, queue)
+        queue = RequestQueue(owner.table, parser, most, owner.slow_log.meter, owner.may_only_read)
+        super().__init__(owner, parser, queue)
         self.id = client_id
         self.name = b""
-        self.protocol = RESP2
         self.database = 0
         self.lib_name = b""
         self.lib_version = b""
@@ -81,7 +80,6 @@ class ClientConnection(ClientSocket):
         self.stale_reads = False
         self.no_evict = False
         self.no_touch = False
-        self.reply_mode = "on"
         self.commands_total = 0
         self.input_bytes = 0
         self.in_flight = False
@@ -99,7 +97,6 @@ class ClientConnection(ClientSocket):
         self._stranger = False  # True: the client has never logged in, and has low limits.
         self._turns = owner.turns
         self._waits = False  # True: the client waits for its turn.
-        self._ended = False  # True: the client sends nothing more. Close when all commands are answered.
 
     def __repr__(self) -> str:
         return f"client {self.id} at {self.address}"
@@ -460,31 +457,7 @@ class ClientConnection(ClientSocket):
             self.advance()
         self.resume_reading()
 
-    # -- Closing -------------------------------------------------------------------------------------
-
     def end_wait(self) -> None:
         """Let a client wait no longer for a key or for other nodes: it has probably gone, or its user was
         deleted. Unless it gets an element at this moment, its next commands are dropped."""
         self._owner.unblock(self, _GONE)
-
-    def _when_idle(self) -> None:
-        """Close the connection if the client, the server or an error has asked for that. No group is in
-        flight."""
-        if self._transport is None:
-            return
-        if self._parser.error is not None and not self._queue.commands and not self._closing:
-            self._close_after_violation()
-        elif self._closing or (self._ended and self._queue.empty):
-            self._transport.close()
-
-    def _close_after_violation(self) -> None:
-        """Close the connection because of an invalid request. All commands before it have been answered."""
-        violation = self._parser.error
-        assert violation is not None, "the caller has checked this"
-        if self._closing or self._transport is None:
-            return
-        self._closing = True
-        self._warn(f"closed: {violation.text!r}")
-        if violation.reply is not None and self.reply_mode == "on":
-            self._transport.write(encode(violation.reply, self.protocol))
-        self._transport.close()

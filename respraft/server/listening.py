@@ -11,7 +11,8 @@ import socket
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from respraft.tls import TlsPort
+from respraft.config import OFF, parse_address
+from respraft.tls import Certificates, TlsPort
 
 HANDLES: Final = 16
 """Connections that are accepted in one pass. Each new connection wakes all handles, which takes 0.5 us for
@@ -23,6 +24,8 @@ BACKLOG: Final = 1024
 IDLE_S: Final = 300
 """After so much time without data, the kernel asks whether the client's machine still has the connection. So
 a client that waits for ever is removed if its machine has failed. Redis has the same default."""
+
+NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
 
 class Listener:
@@ -59,3 +62,18 @@ class Listener:
         """Accept no more connections. Accepted connections stay open."""
         for server in self._servers:
             server.close()
+
+
+async def open_port(
+    accept: Callable[[], asyncio.Protocol],
+    address: str,
+    tls: str,
+    certificates: Certificates | None,
+    warn: Callable[[str], None],
+) -> Listener:
+    """Accept clients at an address. `tls` is the setting `client.tls`. Raises OSError."""
+    host, port = parse_address(address)
+    if certificates is None or tls == OFF:
+        return await Listener.open(accept, host, port)
+    with_tls = TlsPort(accept, mode=tls, context=certificates.for_clients, refusal=NEEDS_TLS, warn=warn)
+    return Listener([await with_tls.open(host, port)])

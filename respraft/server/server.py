@@ -22,7 +22,7 @@ from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.meter import Usage
 from respraft.commands.scripting import ScriptUsage
 from respraft.commands.table import CommandTable
-from respraft.config import OFF, Config, parse_address
+from respraft.config import Config
 from respraft.node.answering import give
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NodeId
@@ -45,7 +45,7 @@ from respraft.server.everywhere import Everywhere, Part
 from respraft.server.history import SETTING, History
 from respraft.server.key_events import KeyEvents, present_setting
 from respraft.server.leader_news import LeaderNews
-from respraft.server.listening import Listener
+from respraft.server.listening import Listener, open_port
 from respraft.server.local import execute
 from respraft.server.local.client_list import describe, run_for_others
 from respraft.server.local.status import Counters, DatabaseSize, NodeStatus, SnapshotStatus
@@ -59,15 +59,12 @@ from respraft.server.tracking import TrackingTable
 from respraft.server.transaction import Watch
 from respraft.server.waiting import WaitingRoom
 from respraft.server.watching import AbsentKeys
-from respraft.tls import TlsPort
 
 SUBSCRIBERS: Final = b"s"
 POSITIONS: Final = b"p"
 DIGESTS: Final = b"d"
 QUESTIONS: Final = b"q"
 """Topics of notices."""
-
-NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
 NO_CLUSTER: Final = "No Raft Cluster"
 """Error text for a node that belongs to no cluster, as in RedisRaft."""
@@ -189,19 +186,8 @@ class Server(Connections):
 
     async def listen(self, address: str) -> None:
         """Accept clients at `address`. Raises OSError."""
-        host, port = parse_address(address)
-        config, certificates = self.node.config, self.node.certificates
-        if certificates is None or config.client.tls == OFF:
-            self._listener = await Listener.open(self.accept, host, port)
-            return
-        with_tls = TlsPort(
-            self.accept,
-            mode=config.client.tls,
-            context=certificates.for_clients,
-            refusal=NEEDS_TLS,
-            warn=self.limited_log.warn,
-        )
-        self._listener = Listener([await with_tls.open(host, port)])
+        tls, certificates = self.node.config.client.tls, self.node.certificates
+        self._listener = await open_port(self.accept, address, tls, certificates, self.limited_log.warn)
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and wait up to `seconds` until the commands in flight are answered."""
