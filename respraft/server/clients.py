@@ -434,6 +434,21 @@ class ClientConnection(ClientSocket):
             self._queue.put_back(unrun)
             self.commands_total -= len(unrun)
         self._queue.adapt(len(data), answer.count)
+        if self.tracking is None:
+            self._reply(data)
+        else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
+            self.in_flight = True
+            self.hold_messages()
+            self._owner.effects.when_delivered().when_resolved(partial(self._reply_with_messages, data))
+
+    def _reply_with_messages(self, data: bytes, _delivered: Reply) -> None:
+        self.in_flight = False
+        self._reply(data + self._release_messages())
+
+    def _reply(self, data: bytes) -> None:
+        """Write replies, and continue with the next commands."""
+        if self._transport is None:
+            return
         self.output_bytes_total += len(data)
         if data:
             self._send(self._transport, data)

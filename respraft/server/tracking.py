@@ -4,6 +4,7 @@ In the default mode the server remembers which keys a client has read. It tells 
 key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes.
 
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
+A client gets both in one write, so its cache is right when it has the reply.
 """
 
 from collections import Counter, OrderedDict, deque

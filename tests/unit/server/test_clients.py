@@ -22,6 +22,7 @@ from respraft.resp.replies import OK, Reply
 from respraft.resp.requests import RequestLimits
 from respraft.server.clients import LOCAL_COMMANDS_MAX, ClientConnection
 from respraft.server.deferred import Deferred
+from respraft.server.effects import EffectQueue
 from respraft.server.error_counts import ErrorCounts
 from respraft.server.gate import Gate
 from respraft.server.local import COMMANDS
@@ -34,12 +35,12 @@ from respraft.server.request_queue import (
     GROUP_REPLY_BYTES,
     QUEUED_BYTES_MAX,
 )
+from respraft.server.tracking import Tracking
 from respraft.server.transaction import Transaction
 from respraft.server.turns import IN_FLIGHT_COMMANDS_MAX, PASS_STEPS_MAX, STEPS_A_SECOND, Turns
 from tests.unit.server.local.fakes import (
     FakeTimers,
     make_accounts,
-    make_effects,
     make_history,
     make_slow_log,
     make_subscriptions,
@@ -96,7 +97,7 @@ class FakeOwner:
     now_ms = 5.0
 
     def __init__(self) -> None:
-        self.effects = make_effects()
+        self.effects = EffectQueue(want=lambda _kinds: None, call_soon=self.call_soon)
         self.subscriptions = make_subscriptions()
         self.tracking = make_tracking()
         self.history = make_history()
@@ -770,3 +771,15 @@ def test_a_large_value_is_not_cut_into_small_pieces(peer: Peer) -> None:
         peer.connection.data_received(b"x" * 100_000)
     peer.connection.data_received(b"\r\n")
     assert [writes for writes, _ in peer.owner.groups] == [[[b"SET", b"k", b"x" * 900_000]]]
+
+
+def test_a_client_that_caches_gets_a_reply_and_its_invalidations_in_one_write(peer: Peer) -> None:
+    """Otherwise it could take the old value from its cache after its own write."""
+    peer.connection.tracking = Tracking()
+    peer.send("SET k 1")
+    peer.answer(OK)
+    peer.connection.push(b">invalidation")
+    assert peer.take() == b""
+    while peer.owner.soon:
+        peer.owner.next_pass()
+    assert peer.take() == b"+OK\r\n>invalidation"
