@@ -131,6 +131,10 @@ class Leading:
             self._counters.time_entries += 1
             core.propose(TIME_PAYLOAD)
 
+    def report_commit(self, peer: NodeId) -> None:
+        """Tell a follower of the entries that are committed now, without waiting for the next tick."""
+        self._core.expect_commit(peer, self._core.commit_index)
+
     def released(self) -> list[tuple[NodeId, Index]]:
         """Return the nodes, with their sessions, whose payloads arrived during a handover that has failed."""
         return self.handover.release(self._core)

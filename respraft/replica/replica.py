@@ -117,13 +117,13 @@ class Replica:
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.
         self._lives_in_log = lives_in(core.log.iterate(self._applier.index + 1))
-        self._leading = Leading(
+        self.leading = Leading(
             core=core, applier=self._applier, machine=machine, raft=config.raft, counters=self.counters
         )
         self._forwarding = Forwarding(
             core=core,
             origin=self._origin,
-            leading=self._leading,
+            leading=self.leading,
             send=self._send,
             counters=self.counters,
         )
@@ -163,8 +163,8 @@ class Replica:
         self._ticked = True
         core = self._core
         core.tick()
-        self._leading.refresh()  # The tick may have ended this node's leadership.
-        self._leading.append_time(self._now_ms)
+        self.leading.refresh()  # The tick may have ended this node's leadership.
+        self.leading.append_time(self._now_ms)
         self._level_raiser.tick(self._applier.level, self.membership.linked)
         self._answers += self._origin.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
@@ -228,7 +228,7 @@ class Replica:
         elif isinstance(message, AdminResponse):
             self.membership.on_response(message)
         elif isinstance(message, TransferRequest):
-            self._leading.handover.on_request(self._core, message, self._now_ms)
+            self.leading.handover.on_request(self._core, message, self._now_ms)
         else:
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
@@ -284,7 +284,7 @@ class Replica:
             NotLeader: This node does not lead.
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
-        self._leading.handover.begin(self._core, to, client, self._now_ms)
+        self.leading.handover.begin(self._core, to, client, self._now_ms)
 
     def ask_for_transfer(self, to: NodeId, client: Client) -> None:
         """Do the same as `transfer_leadership`, but on any node: a follower asks the leader.
@@ -293,7 +293,7 @@ class Replica:
             NotLeader: No leader is known.
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
-        self._messages += self._leading.handover.ask(self._core, to, client, self._now_ms)
+        self._messages += self.leading.handover.ask(self._core, to, client, self._now_ms)
 
     def refused(self, peer: NodeId, text: str, *, removed: bool) -> None:
         """Take note that a peer refuses this node; see `Membership.link_refused`."""
@@ -338,8 +338,8 @@ class Replica:
         core = self._core
         self._again = False
         self.membership.form()
-        self._leading.refresh()
-        self._answers += self._leading.handover.look(core, self._now_ms)
+        self.leading.refresh()
+        self._answers += self.leading.handover.look(core, self._now_ms)
         self._forwarding.release()
         if core.transfer is None:
             self._origin.flush(core.leader, core.term, self._now_ms)
@@ -433,8 +433,8 @@ class Replica:
             lost_total=self._origin.lost_total,
             in_flight_bytes=self._origin.in_flight_bytes,
             reads_waiting=self._barrier.waiting,
-            handovers_begun=self._leading.handover.begun_total,
-            handovers_done=self._leading.handover.done_total,
+            handovers_begun=self.leading.handover.begun_total,
+            handovers_done=self.leading.handover.done_total,
             skew_ms=self._core.clock.skew_ms,
             loading=self._loading or self.snapshots.state_is_wrong,
             state_is_wrong=self.snapshots.state_is_wrong,

@@ -46,23 +46,36 @@ class EffectQueue:
         self._call_soon = call_soon
         self.record: Callable[[Sequence[Any]], None] = _nothing
         """Gets all effects of a turn at once, before they are queued."""
-        self._listeners: dict[EffectReceiver, int] = {}
+        self.awaited = 0
+        """The kinds of effects that clients of this node wait for."""
+        self.on_awaited: Callable[[int], None] = _nothing
+        """Gets `awaited` when it may have changed."""
+        self._listeners: dict[EffectReceiver, tuple[int, bool]] = {}
         self._queue: deque[Effect] = deque()
         self._queued_total = 0
         self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
         self._missed = False  # True: listeners must be told that effects were lost.
         self._scheduled = False
 
-    def listen(self, listener: EffectReceiver, kinds: int) -> None:
-        """Deliver effects of these kinds to `listener` from now on. 0: deliver no more."""
+    def listen(self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False) -> None:
+        """Deliver effects of these kinds to `listener` from now on.
+
+        Args:
+            listener: Gets the effects.
+            kinds: 0: deliver no more.
+            for_clients: Clients wait for these effects, so they should come soon (`interests.py`).
+        """
         if kinds:
-            self._listeners[listener] = kinds
+            self._listeners[listener] = kinds, for_clients
         else:
             self._listeners.pop(listener, None)
-        wanted = 0
-        for each in self._listeners.values():
+        wanted = self.awaited = 0
+        for each, is_awaited in self._listeners.values():
             wanted |= each
+            if is_awaited:
+                self.awaited |= each
         self._want(wanted)
+        self.on_awaited(self.awaited)
 
     def on_effects(self, effects: Sequence[Any]) -> None:
         """Queue the effects of one turn."""
@@ -122,11 +135,11 @@ class EffectQueue:
     def _deliver_portion(self) -> None:
         queue = self._queue
         portion = [queue.popleft() for _ in range(min(PORTION, len(queue)))]
-        for listener, kinds in list(self._listeners.items()):
+        for listener, (kinds, _) in list(self._listeners.items()):
             effects = [effect for effect in portion if effect.kind & kinds]
             if effects:
                 listener.on_effects(effects)
 
 
-def _nothing(_effects: Sequence[Any]) -> None:
-    """Record nothing."""
+def _nothing(_argument: object) -> None:
+    """Do nothing."""

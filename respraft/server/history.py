@@ -179,6 +179,7 @@ class History(EffectReceiver):
                 )
             newest = after
         self._watches[client] = _Watch(pattern, self._position_after(newest), newest)
+        self._listen()
         self._schedule(0.0)
         return newest
 
@@ -192,7 +193,8 @@ class History(EffectReceiver):
 
     def forget(self, client: Client) -> None:
         """End the watch of a client, if it has one."""
-        self._watches.pop(client, None)
+        if self._watches.pop(client, None) is not None:
+            self._listen()
 
     def on_effects(self, effects: Sequence[Any]) -> None:
         """Follow the setting. `_record` has the changes already."""
@@ -210,10 +212,14 @@ class History(EffectReceiver):
 
     def _follow_setting(self) -> None:
         remembers = self._revisions_max() > 0
-        self._effects.listen(self, SETTINGS_CHANGED | (ALL_EFFECTS if remembers else 0))
         if remembers != self._remembers:
             self._remembers = remembers
             self._begin_anew()
+        self._listen()
+
+    def _listen(self) -> None:
+        kinds = SETTINGS_CHANGED | (ALL_EFFECTS if self._remembers else 0)
+        self._effects.listen(self, kinds, for_clients=bool(self._watches))
 
     def _begin_anew(self) -> None:
         self._base += len(self._changes)
@@ -315,12 +321,12 @@ class History(EffectReceiver):
 
     def _send(self, client: Client, watch: _Watch, portion: _Portion) -> int:
         """Give a client a portion, and put it behind the other clients. Return the steps."""
-        del self._watches[client]
         if not portion.changes:
+            self.forget(client)
             client.push(encode(_TOO_SLOW, client.protocol))
             client.stop()
             return STEPS_TO_SEND
-        self._watches[client] = watch
+        self._watches[client] = self._watches.pop(client)
         watch.position += portion.changes
         watch.skipped += portion.changes
         if not portion.data and watch.skipped < SKIPPED_MAX:

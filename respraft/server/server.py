@@ -25,7 +25,7 @@ from respraft.commands.table import CommandTable
 from respraft.config import Config
 from respraft.node.answering import give
 from respraft.node.node import ConsensusNode
-from respraft.raft.message import NodeId
+from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.machine import Command
@@ -43,6 +43,7 @@ from respraft.server.effects import EffectQueue
 from respraft.server.event_log import EventLog
 from respraft.server.everywhere import Everywhere, Part
 from respraft.server.history import SETTING, History
+from respraft.server.interests import Interests
 from respraft.server.key_events import KeyEvents, present_setting
 from respraft.server.leader_news import LeaderNews
 from respraft.server.listening import Listener, open_port
@@ -64,6 +65,7 @@ SUBSCRIBERS: Final = b"s"
 POSITIONS: Final = b"p"
 DIGESTS: Final = b"d"
 QUESTIONS: Final = b"q"
+INTERESTS: Final = b"i"
 """Topics of notices."""
 
 NO_CLUSTER: Final = "No Raft Cluster"
@@ -165,6 +167,13 @@ class Server(Connections):
             answer=partial(run_for_others, self),
             understood=partial(self.replica.allows, 2),
         )
+        self._interests = Interests(
+            self.effects,
+            tell=notices.sender(INTERESTS),
+            other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
+            report_commit=self._report_commit,
+        )
+        notices.receive(INTERESTS, self._interests)
         notices.receive(SUBSCRIBERS, self.subscriptions.neighbours)
         notices.receive(POSITIONS, self.copies)
         notices.receive(QUESTIONS, self.everywhere)
@@ -452,6 +461,14 @@ class Server(Connections):
             for names in (subscriptions.channels, subscriptions.shard_channels, subscriptions.patterns)
             for name in names.of(client)
         )
+
+    def _tick(self) -> None:
+        super()._tick()
+        self._interests.tick()
+
+    def _report_commit(self, follower: NodeId) -> None:
+        self.driver.wake()
+        self.replica.leading.report_commit(follower)
 
     def _certain_copies(self) -> int:
         members = self.raft_status().members

@@ -319,7 +319,7 @@ class Subscriptions(EffectReceiver):
         used = any(each.by_name for each in self._kinds())
         if used != self._used:
             self._used = used
-            self._effects.listen(self, MESSAGE | SHARD_MESSAGE if used else 0)
+            self._effects.listen(self, MESSAGE | SHARD_MESSAGE if used else 0, for_clients=True)
             self._when_used(used)
 
 

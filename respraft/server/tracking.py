@@ -170,7 +170,7 @@ class TrackingTable(EffectReceiver):
                 self._lengths[len(prefix)] += 1
             self._by_prefix[prefix][client] = None
             self._prefixes_total += 1
-        self._effects.listen(self, ALL_EFFECTS)
+        self._effects.listen(self, ALL_EFFECTS, for_clients=True)
 
     def end(self, client: Client) -> None:
         """Track nothing more for a client."""

@@ -138,7 +138,7 @@ class WaitingRoom:
             raise ReplyError("ERR", "clients of this node wait for too many keys. Connect to another node")
         self._keys_bytes += waiter.keys_bytes
         if not self._by_client:
-            self._effects.listen(self, KINDS)
+            self._effects.listen(self, KINDS, for_clients=True)
         self._by_client[client] = waiter
         for name in waiter.keys:
             self._queues.setdefault(name, {}).setdefault(waiter.queue, {})[waiter] = None

@@ -40,6 +40,7 @@ from respraft.server.comparing import Comparing
 from respraft.server.copies import Copies
 from respraft.server.digests import DIGEST_BYTES
 from respraft.server.event_log import EventLog
+from respraft.server.interests import Interests
 from respraft.server.local import COMMANDS
 from respraft.server.neighbours import Neighbours
 from respraft.server.reports import Report, Reports
@@ -49,7 +50,7 @@ from respraft.storage.state_memory import MemoryStateStore
 from tests.fixtures.messages import handshake
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.replica.cluster import Cluster, Sent
-from tests.unit.server.local.fakes import member
+from tests.unit.server.local.fakes import make_effects, member
 from tests.unit.server.test_replaced_state import Standin
 
 LIMITS: Final = RequestLimits(
@@ -131,7 +132,10 @@ async def _take_notice(data: bytes) -> None:
     )
     reports = Reports(_to_nobody, applied_index=lambda: 7)
     events = ClusterEvents(EventLog(), _to_nobody)
-    for receiver in (comparing, copies, neighbours, reports, events):
+    interests = Interests(
+        make_effects(), tell=_to_nobody, other_leader=lambda: 1, report_commit=lambda _: None
+    )
+    for receiver in (comparing, copies, interests, neighbours, reports, events):
         receiver.link_up(2)
         with suppress(ValueError):
             receiver.on_notice(2, data)
