@@ -72,7 +72,7 @@ class Copies(NoticeReceiver):
         self._positions: dict[NodeId, Index] = {}  # What the connected nodes have applied at least.
         self._waits: dict[object, _Wait] = {}  # By client.
         self._question: asyncio.Handle | None = None  # The next one.
-        self._pause_s = ASK_MIN_S
+        self._pause_s = ASK_MIN_S  # Before the next question.
 
     def __len__(self) -> int:
         return len(self._waits)
@@ -137,41 +137,45 @@ class Copies(NoticeReceiver):
             raise ValueError(f"it has log index {index}")
         if sender in self._positions:
             self._positions[sender] = index
-        for client, wait in list(self._waits.items()):
-            if self._is_over(wait):
-                self._finish(client)
+        certain = self._certain()
+        for client in [client for client, wait in self._waits.items() if self._is_over(wait, certain)]:
+            self._finish(client)
 
     # -- Private -------------------------------------------------------------------------------------
 
     def _begin(self, client: object, wait: _Wait, timeout_ms: int) -> Reply | Deferred:
-        if self._is_over(wait):
+        if self._is_over(wait, self._certain()):
             return wait.make_reply(self._count(wait))
         self._waits[client] = wait
         if timeout_ms:
             wait.timer = self._loop.call_later(timeout_ms / 1000, self._finish, client)
-        self._pause_s = ASK_MIN_S
-        if self._question is not None:
-            self._question.cancel()
-        self._ask()
+        if self._question is None or self._pause_s > ASK_MIN_S:  # Otherwise the next question comes soon.
+            if self._question is not None:
+                self._question.cancel()
+            self._ask(ASK_MIN_S)
         return wait.reply
 
-    def _is_over(self, wait: _Wait) -> bool:
+    def _is_over(self, wait: _Wait, certain: int) -> bool:
         if wait.count is None:
             return all(position >= wait.index for position in self._positions.values())
-        return self._count(wait) >= wait.count
+        if wait.count <= certain:
+            return True
+        return wait.count <= len(self._positions) and self._have(wait) >= wait.count
+
+    def _have(self, wait: _Wait) -> int:
+        return sum([position >= wait.index for position in self._positions.values()])
 
     def _count(self, wait: _Wait) -> int:
         """Return how many other nodes have what a client waits for."""
-        have = sum([position >= wait.index for position in self._positions.values()])
-        return max(have, self._certain())
+        return max(self._have(wait), self._certain())
 
-    def _ask(self) -> None:
+    def _ask(self, pause_s: float) -> None:
         self._question = None
         if self._waits:
             for peer in self._positions:
                 self._tell(peer, b"")
-            self._question = self._loop.call_later(self._pause_s, self._ask)
-            self._pause_s = min(2 * self._pause_s, ASK_MAX_S)
+            self._pause_s = pause_s
+            self._question = self._loop.call_later(pause_s, self._ask, min(2 * pause_s, ASK_MAX_S))
 
     def _finish(self, client: object, error: ReplyError | None = None) -> None:
         wait = self._waits.pop(client)

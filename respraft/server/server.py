@@ -471,8 +471,8 @@ class Server(Connections):
         self.replica.leading.report_commit(follower)
 
     def _certain_copies(self) -> int:
-        members = self.raft_status().members
-        return certain_copies([member.id for member in members if member.voter], self.node.node_id)
+        configuration = self.replica.status().raft.configuration
+        return certain_copies(configuration.voters() if configuration else (), self.node.node_id)
 
     def _monitors_changed(self) -> None:
         for client in self._clients.values():

@@ -70,6 +70,15 @@ def test_questions_become_rare() -> None:
     assert nodes.questions <= 101
 
 
+def test_clients_that_begin_to_wait_together_share_one_question() -> None:
+    nodes = Nodes()
+    replies = [nodes.copies.wait(client, 2, 0, lambda copies: copies) for client in range(100)]
+    assert nodes.questions == 1
+    nodes.applied[3] = 10
+    nodes.timers.sleep(ASK_MIN_S)
+    assert list(map(reply_of, replies)) == [2] * 100
+
+
 @pytest.mark.parametrize("error", [None, ReplyError("UNBLOCKED", "text")])
 def test_a_client_can_be_unblocked(error: ReplyError | None) -> None:
     nodes = Nodes()
