@@ -29,6 +29,7 @@ from respraft.commands.documentation import PUBLISHED_PATH, group, summary, synt
 from respraft.commands.limits import READ_WORK_MAX, TRANSACTION_WORK_MAX, WRITE_WORK_MAX
 from respraft.commands.transactions import COMMANDS_MAX
 from respraft.server.local import COMMANDS
+from respraft.server.patterns import CHANNEL_BYTES_MAX
 from respraft.server.tracking import PREFIXES_MAX
 from respraft.server.transaction import WATCHED_MAX, WORDS_MAX
 from respraft.server.waiting import KEYS_MAX
@@ -107,8 +108,8 @@ counts as more elements than it uses. A transaction can use {TRANSACTION_WORK_MA
 A connection can have {WATCHED_MAX:,} keys under WATCH, and can wait for {KEYS_MAX:,} lists, sorted sets or
 streams. Its subscriptions can take 64 MiB of memory. This is enough for 100,000 channels with short names. A
 node accepts any number of patterns whose only special character is one `*`. The number of other patterns is
-limited, because each message is compared with them. In broadcast mode of CLIENT TRACKING, a connection can
-have {PREFIXES_MAX} prefixes.
+limited, because each message is compared with them. They match only channels of up to
+{CHANNEL_BYTES_MAX:,} bytes. In broadcast mode of CLIENT TRACKING, a connection can have {PREFIXES_MAX} prefixes.
 
 <!-- Made from the code by `make generate`. -->
 """

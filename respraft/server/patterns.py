@@ -14,7 +14,8 @@ from respraft.commands.glob import PATTERN_BYTES_MAX, PatternMatcher
 from respraft.resp.errors import ReplyError
 
 CHANNEL_BYTES_MAX: Final = 4096
-"""A channel with a longer name matches no pattern. Otherwise one message could keep all nodes busy."""
+"""A channel with a longer name matches only short patterns with one star. Otherwise one message could keep
+all nodes busy."""
 
 STEPS_MAX: Final = 20_000
 """Steps that all patterns of a node may take for each byte of a channel. If all of them must be compared, a
@@ -26,6 +27,13 @@ this takes 0.2 s at worst."""
 
 COMPILED_BYTES: Final = 256
 """What a compiled pattern counts besides its length."""
+
+STEP_BYTES: Final = 24
+"""What a compiled pattern counts for each step that it takes for a byte of a channel. So all compiled
+patterns together take 50 ms at worst for the longest channel."""
+
+COMPARISONS_A_STEP: Final = 128
+"""Bytes that are compared in one step of `Patterns.steps`."""
 
 HEAD_BYTES_MAX: Final = 64
 """So much of the text in front of the first special character decides which channels a pattern is compared
@@ -101,9 +109,10 @@ class Patterns:
             self._with_star[texts] = pattern
             self._lengths[lengths] += 1
         elif _SPECIAL.search(pattern):
-            size = len(pattern) + COMPILED_BYTES if _MUST_COMPILE.search(pattern) else 0
-            self._check_room(1, size)
-            matcher = PatternMatcher(pattern) if size else Stars(pattern)
+            compiled = _MUST_COMPILE.search(pattern)
+            self._check_room(1, len(pattern) if compiled else 0)
+            matcher = PatternMatcher(pattern) if compiled else Stars(pattern)
+            size = _compiled_bytes(pattern, matcher)
             self._check_room(matcher.steps_per_byte, size)
             self._compared.setdefault(_head_of(pattern), {})[pattern] = matcher
             self._compared_steps += matcher.steps_per_byte
@@ -124,30 +133,33 @@ class Patterns:
                 del self._lengths[lengths]
         elif _SPECIAL.search(pattern):
             head = _head_of(pattern)
-            self._compared_steps -= self._compared[head].pop(pattern).steps_per_byte
-            self._compiled_bytes -= len(pattern) + COMPILED_BYTES if _MUST_COMPILE.search(pattern) else 0
+            matcher = self._compared[head].pop(pattern)
+            self._compared_steps -= matcher.steps_per_byte
+            self._compiled_bytes -= _compiled_bytes(pattern, matcher)
             if not self._compared[head]:
                 del self._compared[head]
 
     def matching(self, channel: bytes) -> list[bytes]:
         """Return the patterns that match a channel."""
         size = len(channel)
-        if not self._all or size > CHANNEL_BYTES_MAX:
+        if not self._all:
             return []
         found = [channel] if channel in self._all and not _SPECIAL.search(channel) else []
         if not channel:
             return found  # As in Redis: not even a star matches it.
+        looked_at = min(size, CHANNEL_BYTES_MAX)
         for before, behind in self._lengths:
-            if before + behind <= size:
+            if before + behind <= looked_at:
                 pattern = self._with_star.get((channel[:before], channel[size - behind :]))
                 if pattern is not None:
                     found.append(pattern)
-        self.steps += len(self._lengths)
-        if self._compared:
+        self.steps += len(self._lengths) * (1 + looked_at // 1024)
+        if self._compared and size <= CHANNEL_BYTES_MAX:
             for length in range(min(size, HEAD_BYTES_MAX) + 1):
                 group = self._compared.get(channel[:length])
                 if group is not None:
-                    self.steps += len(group) * (1 + size // 64)
+                    steps_per_byte = sum([matcher.steps_per_byte for matcher in group.values()])
+                    self.steps += len(group) + size * steps_per_byte // COMPARISONS_A_STEP
                     found += [pattern for pattern, matcher in group.items() if matcher.matches(channel)]
         return found
 
@@ -157,6 +169,12 @@ class Patterns:
             or self._compiled_bytes + size > self._share * COMPILED_BYTES_MAX
         ):
             raise ReplyError("ERR", "this node has too many patterns. Subscribe to channels")
+
+
+def _compiled_bytes(pattern: bytes, matcher: PatternMatcher | Stars) -> int:
+    if isinstance(matcher, Stars):
+        return 0
+    return len(pattern) + COMPILED_BYTES + STEP_BYTES * matcher.steps_per_byte
 
 
 def _around_star(pattern: bytes) -> tuple[bytes, bytes] | None:

@@ -45,8 +45,18 @@ def test_compiled_patterns_have_a_limit() -> None:
     patterns.add(names[-1])
 
 
-def test_a_very_long_channel_matches_nothing() -> None:
+def test_a_very_long_channel_matches_only_patterns_with_one_star() -> None:
     patterns = Patterns()
-    patterns.add(b"*")
-    assert patterns.matching(b"x" * CHANNEL_BYTES_MAX) == [b"*"]
-    assert not patterns.matching(b"x" * (CHANNEL_BYTES_MAX + 1))
+    patterns.add(b"x*")
+    patterns.add(b"*x*")
+    assert patterns.matching(b"x" * CHANNEL_BYTES_MAX) == [b"x*", b"*x*"]
+    assert patterns.matching(b"x" * (CHANNEL_BYTES_MAX + 1)) == [b"x*"]
+
+
+def test_a_pattern_counts_for_the_steps_that_it_takes() -> None:
+    patterns = Patterns()
+    patterns.add(b"*" + b"?" * 4000 + b"1*")
+    patterns.matching(b"a" * CHANNEL_BYTES_MAX)
+    assert patterns.steps > 100_000
+    with pytest.raises(ReplyError, match="too many patterns"):
+        patterns.add(b"*" + b"?" * 4000 + b"2*")

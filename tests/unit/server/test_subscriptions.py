@@ -12,7 +12,6 @@ from respraft.server import patterns
 from respraft.server import subscriptions as module
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
-from respraft.server.patterns import CHANNEL_BYTES_MAX
 from respraft.server.subscriptions import Subscriptions
 from tests.unit.server.local.fakes import FakeClient, FakeServer, make_slow_readers
 
@@ -77,13 +76,6 @@ def test_patterns_that_would_make_each_message_slow_are_refused() -> None:
             subscriptions.subscribe(client, subscriptions.patterns, b"*12345*")
     subscriptions.unsubscribe(client, subscriptions.patterns, b"*123456*")
     subscriptions.subscribe(client, subscriptions.patterns, b"*12345*")
-
-
-def test_patterns_match_no_very_long_channel() -> None:
-    subscriptions = FakeServer().subscriptions
-    subscriptions.subscribe(FakeClient(1), subscriptions.patterns, b"*")
-    assert subscriptions.receivers(MESSAGE, b"x" * CHANNEL_BYTES_MAX) == 1
-    assert subscriptions.receivers(MESSAGE, b"x" * (CHANNEL_BYTES_MAX + 1)) == 0
 
 
 def test_a_client_with_many_subscriptions_leaves_in_steps() -> None:
