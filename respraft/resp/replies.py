@@ -195,6 +195,11 @@ def encode_all(replies: Sequence[Reply], protocol: int) -> bytes:
     return b"".join(parts)
 
 
+def push_header(count: int, protocol: int) -> bytes:
+    """Return the beginning of a `Push` with so many items."""
+    return b"%b%d\r\n" % (b">" if protocol == RESP3 else b"*", count)
+
+
 def encode_short(reply: Reply, protocol: int, bytes_max: int) -> bytes | None:
     """Return the bytes of one reply, or None if they are too many. Large values are not copied then."""
     parts: list[bytes] = []
@@ -313,7 +318,7 @@ def _append_several(parts: list[bytes], reply: Several, protocol: int) -> None:
 
 
 def _append_push(parts: list[bytes], reply: Push, protocol: int) -> None:
-    parts.append((b"*%d\r\n" if protocol == RESP2 else b">%d\r\n") % len(reply.items))
+    parts.append(push_header(len(reply.items), protocol))
     _append_all(parts, reply.items, protocol)
 
 

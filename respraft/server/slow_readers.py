@@ -43,8 +43,8 @@ class SlowReaders:
         self._warn = warn
         self._since_s: dict[Subscriber, float] = {}  # When each client went above the soft limit.
 
-    def send(self, client: Subscriber, data: bytes) -> None:
-        """Send messages. Disconnect the client if it has too many unread ones then."""
+    def send(self, client: Subscriber, data: bytes) -> bool:
+        """Send messages. If the client has too many unread ones then, disconnect it and return False."""
         config = self._config()
         if client in self._since_s and client.output_bytes <= config.subscriber_soft_bytes_max:
             self.forget(client)
@@ -52,10 +52,13 @@ class SlowReaders:
         unread = client.output_bytes
         if unread > config.subscriber_bytes_max > 0:
             self._close(client, "client.subscriber_bytes_max")
-        elif unread > config.subscriber_soft_bytes_max > 0:
+            return False
+        if unread > config.subscriber_soft_bytes_max > 0:
             now_s = self._time_s()
             if now_s - self._since_s.setdefault(client, now_s) > config.subscriber_soft_s:
                 self._close(client, "client.subscriber_soft_bytes_max")
+                return False
+        return True
 
     def forget(self, client: Subscriber) -> None:
         """Forget that a client was slow."""

@@ -3,7 +3,7 @@
 A message goes through the log like a write. So subscribers of all nodes get the same messages in the same
 order, and a message comes after the writes before it. Each node gives the messages to its own subscribers.
 
-A client gets all messages of a portion in one write.
+A client gets all messages of a portion in one write, unless they are very long.
 
 A message is compared with the patterns of this node. If there are so many patterns that this takes long, the
 messages for patterns come later than those for channels, and other clients are served in between.
@@ -21,7 +21,7 @@ from respraft.commands.effects import MESSAGE, SHARD_MESSAGE
 from respraft.node.interface import EffectReceiver
 from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Push, encode_all
+from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
 from respraft.server.effects import EffectQueue
 from respraft.server.neighbours import CHANNEL, PATTERN, SHARD_CHANNEL, Neighbours
 from respraft.server.patterns import Patterns
@@ -52,6 +52,12 @@ are disconnected."""
 
 MESSAGE_BYTES: Final = 300
 """Memory for such a message, besides its text."""
+
+SUBSCRIBERS_A_STEP: Final = 16
+"""Subscribers to a pattern that get a message in the time of one step."""
+
+JOINED_BYTES_MAX: Final = 1 << 20
+"""If a client gets more at once, the parts are not copied into one write. Clients and patterns share them."""
 
 
 class Names:
@@ -140,6 +146,7 @@ class Subscriptions(EffectReceiver):
         )
         self._compared: Final = Patterns()  # The names in `patterns`.
         self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
+        self._deliveries = 0  # Of messages to subscribers to patterns, so far.
         self._late: deque[tuple[bytes, bytes]] = deque()
         self._late_bytes = 0
         self._effects = effects
@@ -239,7 +246,7 @@ class Subscriptions(EffectReceiver):
     def publish(self, messages: Iterable[tuple[int, bytes, bytes]]) -> None:
         """Send messages to the subscribers of this node: the kind of each one, its channel and its text."""
         outgoing: _Outgoing = defaultdict(list)
-        until = self._compared.steps + COMPARED_AT_ONCE
+        until = self._steps + COMPARED_AT_ONCE
         for (kind, channel), run in groupby(messages, itemgetter(0, 1)):
             texts = [text for _, _, text in run]
             if kind == SHARD_MESSAGE:
@@ -251,15 +258,27 @@ class Subscriptions(EffectReceiver):
                 continue
             for text in texts:  # A client may get a message for its channel, and again for a pattern.
                 _add(outgoing, subscribers, [b"message", channel], [text])
-                if self._late or self._compared.steps >= until:
+                if self._late or self._steps >= until:
                     self._delay(channel, text)
                 else:
                     self._add_matching(outgoing, channel, text)
         self._send(outgoing)
 
+    @property
+    def _steps(self) -> int:
+        """The work for the patterns of this node so far."""
+        return self._compared.steps + self._deliveries // SUBSCRIBERS_A_STEP
+
     def _add_matching(self, outgoing: "_Outgoing", channel: bytes, text: bytes) -> None:
-        for pattern in self._compared.matching(channel):
-            _add(outgoing, self.patterns.by_name[pattern], [b"pmessage", pattern, channel], [text])
+        patterns = self._compared.matching(channel)
+        end = encode_all([channel, text], RESP2) if patterns else b""  # It may be long, and all share it.
+        for pattern in patterns:
+            middle = encode_all([b"pmessage", pattern], RESP2)
+            starts = {protocol: push_header(4, protocol) + middle for protocol in (RESP2, RESP3)}
+            clients = self.patterns.by_name[pattern]
+            self._deliveries += SUBSCRIBERS_A_STEP + len(clients)
+            for client in clients:
+                outgoing[client] += starts[client.protocol], end
 
     def _delay(self, channel: bytes, text: bytes) -> None:
         """Compare a message with patterns in a later pass."""
@@ -275,8 +294,8 @@ class Subscriptions(EffectReceiver):
 
     def _deliver_late(self) -> None:
         outgoing: _Outgoing = defaultdict(list)
-        until = self._compared.steps + COMPARED_AT_ONCE
-        while self._late and self._compared.steps < until:
+        until = self._steps + COMPARED_AT_ONCE
+        while self._late and self._steps < until:
             channel, text = self._late.popleft()
             self._late_bytes -= len(channel) + len(text) + MESSAGE_BYTES
             self._add_matching(outgoing, channel, text)
@@ -290,7 +309,9 @@ class Subscriptions(EffectReceiver):
 
     def _send(self, outgoing: "_Outgoing") -> None:
         for client, pieces in outgoing.items():
-            self._slow_readers.send(client, b"".join(pieces))
+            for data in [b"".join(pieces)] if sum(map(len, pieces)) <= JOINED_BYTES_MAX else pieces:
+                if not self._slow_readers.send(client, data):
+                    break
 
     def on_effects(self, effects: Sequence[Message]) -> None:
         """Send the messages of a portion."""

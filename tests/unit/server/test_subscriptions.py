@@ -120,6 +120,23 @@ def test_messages_for_patterns_come_later_if_the_patterns_take_long() -> None:
     assert [b"text %d" % number in message for number, message in enumerate(late)] == [True] * 3
 
 
+class Deaf(FakeClient):
+    """A client that reads nothing."""
+
+    def push(self, data: bytes) -> None:
+        self.output_bytes += len(data)
+
+
+@pytest.mark.usefixtures("much_memory")
+def test_a_long_message_is_not_copied_for_each_pattern() -> None:
+    subscriptions, client, text = make_subscriptions([]), Deaf(1), bytes(20 << 20)
+    for pattern in (b"*", b"a*", b"ab*", b"ab"):
+        subscriptions.subscribe(client, subscriptions.patterns, pattern)
+    subscriptions.publish([(MESSAGE, b"ab", text)])
+    assert client.closes
+    assert client.output_bytes // len(text) == 2, "the second message is above the limit"
+
+
 def test_subscribers_to_patterns_are_disconnected_if_too_many_messages_wait() -> None:
     subscriptions = make_subscriptions([])
     to_patterns, to_channels = Listener(1), Listener(2)
