@@ -7,8 +7,8 @@ when a client sends something. So no command is answered before the effects of e
 delivers many effects in portions, so that the node can do other work in between.
 
 After a start, the node applies some log entries again. An earlier process may have delivered their effects.
-They are delivered again, because a client may wait for one of them. `Replica.inherited_index` tells old
-effects from new ones.
+They are delivered again, because a client may wait for one of them. Subscribers do not get them
+(`first_new_revision`).
 """
 
 import logging
@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.commands.effect import Effect
+from respraft.commands.effects import PLACE_BITS
 from respraft.node.interface import EffectReceiver
 from respraft.resp.replies import OK
 from respraft.server.deferred import Deferred
@@ -34,16 +35,22 @@ class EffectQueue:
     """See the module's docstring. Implements `EffectReceiver`."""
 
     def __init__(
-        self, *, want: Callable[[int], None], call_soon: Callable[[Callable[[], None]], object]
+        self,
+        *,
+        want: Callable[[int], None],
+        call_soon: Callable[[Callable[[], None]], object],
+        inherited_index: Callable[[], int] = lambda: 0,
     ) -> None:
         """Begin without listeners.
 
         Args:
             want: Called with the sum of the kinds of effects that listeners need.
             call_soon: Runs a function at the end of this pass of the event loop.
+            inherited_index: Returns the last log entry whose effects an earlier process may have delivered.
         """
         self._want = want
         self._call_soon = call_soon
+        self._inherited_index = inherited_index
         self.record: Callable[[Sequence[Any]], None] = _nothing
         """Gets all effects of a turn at once, before they are queued."""
         self.awaited = 0
@@ -56,6 +63,11 @@ class EffectQueue:
         self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
         self._missed = False  # True: listeners must be told that effects were lost.
         self._scheduled = False
+
+    @property
+    def first_new_revision(self) -> int:
+        """Effects with a lower revision may have been delivered before this process started."""
+        return self._inherited_index() + 1 << PLACE_BITS
 
     def listen(self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False) -> None:
         """Deliver effects of these kinds to `listener` from now on.

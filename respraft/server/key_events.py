@@ -18,7 +18,6 @@ from respraft.commands.effects import (
     MESSAGE,
     NEW_EVENT,
     PASSED_ON,
-    PLACE_BITS,
     SET_EVENT,
     SETTINGS_CHANGED,
     SORTED_SET_EVENT,
@@ -82,19 +81,15 @@ def present_setting(settings: Mapping[str, int], config: ClientConfig) -> str:
 class KeyEvents(EffectReceiver):
     """Publishes the key events of this node."""
 
-    def __init__(
-        self, setting: Callable[[], str], effects: EffectQueue, *, inherited_index: Callable[[], int]
-    ) -> None:
+    def __init__(self, setting: Callable[[], str], effects: EffectQueue) -> None:
         """Publish nothing before `start`.
 
         Args:
             setting: Returns the present letters, as in Redis. They have been checked.
             effects: Where the events come from.
-            inherited_index: Returns the last log entry whose events an earlier process may have published.
         """
         self._setting = setting
         self._effects = effects
-        self._inherited_index = inherited_index
         # None: nobody has subscribed.
         self._publish: Callable[[list[tuple[int, bytes, bytes]]], None] | None = None
         self.follow_setting()
@@ -127,7 +122,7 @@ class KeyEvents(EffectReceiver):
         if publish is None:
             return  # Another listener has just disconnected the last subscriber.
         messages: list[tuple[int, bytes, bytes]] = []
-        first_revision = (self._inherited_index() + 1) << PLACE_BITS
+        first_revision = self._effects.first_new_revision
         for effect in effects:
             if effect.kind == SETTINGS_CHANGED:
                 self.follow_setting()

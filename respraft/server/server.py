@@ -114,14 +114,14 @@ class Server(Connections):
         self._listener: Listener | None = None
         node.give = self._give
         self.effects = node.effects = EffectQueue(
-            want=node.machine.want_effects, call_soon=self._loop.call_soon
+            want=node.machine.want_effects,
+            call_soon=self._loop.call_soon,
+            inherited_index=lambda: self.replica.inherited_index,
         )
         self._absent_keys = AbsentKeys(self.effects)
         self.waiting = WaitingRoom(self, self.effects, self._loop, self.slow_log.meter)
         self.key_events = KeyEvents(
-            lambda: present_setting(self.settings(), self.client_config),
-            self.effects,
-            inherited_index=lambda: self.replica.inherited_index,
+            lambda: present_setting(self.settings(), self.client_config), self.effects
         )
         self.notices = notices = node.notices = Notices(node.notify)
         self.subscriptions = Subscriptions(

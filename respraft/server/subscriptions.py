@@ -315,7 +315,8 @@ class Subscriptions(EffectReceiver):
 
     def on_effects(self, effects: Sequence[Message]) -> None:
         """Send the messages of a portion."""
-        self.publish([(message.kind, message.channel, message.text) for message in effects])
+        first = self._effects.first_new_revision
+        self.publish([(each.kind, each.channel, each.text) for each in effects if each.revision >= first])
 
     def on_effects_missed(self) -> None:
         """Disconnect all subscribers. So they know that they may have missed messages."""

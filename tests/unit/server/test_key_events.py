@@ -23,9 +23,11 @@ class Server:
     def __init__(self, setting: str, inherited_index: int = 0) -> None:
         self.wanted = 0
         self.published: list[tuple[bytes, bytes]] = []
-        self.queue = EffectQueue(want=self.want, call_soon=lambda callback: callback())
+        self.queue = EffectQueue(
+            want=self.want, call_soon=lambda callback: callback(), inherited_index=lambda: inherited_index
+        )
         self.setting = setting
-        self.events = KeyEvents(lambda: self.setting, self.queue, inherited_index=lambda: inherited_index)
+        self.events = KeyEvents(lambda: self.setting, self.queue)
         self.events.start(self.publish)
 
     def publish(self, messages: list[tuple[int, bytes, bytes]]) -> None:

@@ -5,7 +5,8 @@ from unittest.mock import patch
 
 import pytest
 
-from respraft.commands.effects import MESSAGE
+from respraft.commands.effect import Message
+from respraft.commands.effects import MESSAGE, PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.server import patterns
@@ -35,10 +36,12 @@ def much_memory(limits: None) -> Iterator[None]:
         yield
 
 
-def make_subscriptions(steps: list[Callable[[], None]]) -> Subscriptions:
+def make_subscriptions(steps: list[Callable[[], None]], inherited_index: int = 0) -> Subscriptions:
     """Return subscriptions that add to `steps` what is to run in the next pass of the event loop."""
     return Subscriptions(
-        EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None),
+        EffectQueue(
+            want=lambda _kinds: None, call_soon=lambda _call: None, inherited_index=lambda: inherited_index
+        ),
         make_slow_readers(),
         tell=lambda _peer, _data: None,
         call_soon=steps.append,
@@ -118,6 +121,15 @@ def test_messages_for_patterns_come_later_if_the_patterns_take_long() -> None:
         assert subscriptions.receivers(MESSAGE, b"ab") == 2
     late = client.pushed.split(b"pmessage")[1:]
     assert [b"text %d" % number in message for number, message in enumerate(late)] == [True] * 3
+
+
+def test_messages_from_before_a_restart_are_not_sent_again() -> None:
+    subscriptions, client = make_subscriptions([], inherited_index=7), Listener(1)
+    subscriptions.subscribe(client, subscriptions.channels, b"news")
+    subscriptions.on_effects(
+        [Message(MESSAGE, b"news", b"%d" % index, index << PLACE_BITS) for index in (7, 8)]
+    )
+    assert client.pushed == encode([b"message", b"news", b"8"], RESP2)
 
 
 class Deaf(FakeClient):
