@@ -37,6 +37,7 @@ from respraft.commands.limits import (
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
     READ_WORK_MAX,
+    REHEARSAL_WORK_MAX,
     TRANSACTION_WORK_MAX,
     WORK_LEVEL,
     WRITE_WORK_MAX,
@@ -171,19 +172,21 @@ class Execution:
     def rehearse(self, commands: Iterable[tuple[int, Args]], log_time_ms: int) -> list[Reply]:
         """Return what these writes would reply if they ran now, one after the other. Nothing changes.
 
-        The replies end behind the first nil.
+        The replies end behind the first nil, or after `REHEARSAL_WORK_MAX`.
         """
         context, keyspace = self._context, self._keyspace
         context.now_ms = context.log_time_ms = log_time_ms
         context.revision = 0
         number = keyspace.number
         replies: list[Reply] = []
+        work = 0
         for database, args in commands:
             context.use(database)
             context.begin(WRITE_WORK_MAX)
             reply = self.run_inside(self._finder.definition(args), args)
             replies.append(reply)
-            if is_nil(reply):
+            work += WRITE_WORK_MAX - context.work_left
+            if is_nil(reply) or work >= REHEARSAL_WORK_MAX:
                 break
         keyspace.undo()
         keyspace.number = number

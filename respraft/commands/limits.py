@@ -40,6 +40,9 @@ ms."""
 READ_ELEMENT_BYTES: Final = 256
 """Each element that a read looks at counts for this many bytes. This bounds KEYS in each turn, too."""
 
+REHEARSAL_WORK_MAX: Final = 5_000
+"""A rehearsal ends when its commands have touched so many elements: about 10 ms."""
+
 WORK_LEVEL: Final = 2
 """The feature level from which `Definition.work_of` and `spend_more` count. Release 0.1.0 does not know this
 work, and all nodes of a cluster must stop the same transactions."""

@@ -51,11 +51,14 @@ def read_keys(args: Args) -> list[bytes]:
 _OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 
 
-def _only(args: Args, key: bytes) -> Args:
+def _only(args: Args, place: int, count: int) -> Args:
     """Return XREAD or XREADGROUP for one of its keys."""
-    keys = read_keys(args)
-    place = keys.index(key)
-    return [*args[: -2 * len(keys)], key, args[place - len(keys)]]
+    return [*args[: -2 * count], args[place - 2 * count], args[place - count]]
+
+
+def _probe(args: Args, place: int, count: int) -> Args:
+    """Return XREAD for the first entry of one of its keys."""
+    return [b"XREAD", b"COUNT", b"1", b"STREAMS", args[place - 2 * count], args[place - count]]
 
 
 def _block_timeout(args: Args) -> float | None:
@@ -79,7 +82,7 @@ def _group_of(args: Args) -> bytes:
     arity=-4,
     flags=READONLY | BLOCKING | MOVABLE_KEYS,
     more_keys=read_keys,
-    waits=Waits(_block_timeout, STREAM, _only),
+    waits=Waits(_block_timeout, STREAM, _only, probe=_probe),
     work=10,
 )
 def xread(ctx: Context, args: Args) -> PairMap | NullArray:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import isnan, nan
-from typing import Final
+from typing import Final, TypeAlias
 
 from respraft.commands.numbers import INT64_MAX, parse_double
 from respraft.keyspace.record import STREAM
@@ -11,6 +11,9 @@ from respraft.resp.errors import ReplyError
 
 PLAIN_DIGITS: Final = 9
 """A timeout of so many digits at most is a whole number of seconds, and needs no further check."""
+
+ForOneKey: TypeAlias = Callable[[list[bytes], int, int], list[bytes]]
+"""Takes a command, the position of a key among its keys, and the number of its keys. Returns a command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +28,7 @@ class Waits:
     """Returns the time in ms. 0: for ever. None: the command does not wait. May raise ReplyError."""
     type: int
     """The type of the keys. Keys of other types do not concern the client."""
-    only: Callable[[list[bytes], bytes], list[bytes]] | None = None
+    only: ForOneKey | None = None
     """Returns the command for one of its keys: a client gets what is in the key that has changed. None: the
     command waits only for its first key, as BLMOVE does."""
     queue: Callable[[list[bytes]], bytes] | None = None
@@ -33,6 +36,8 @@ class Waits:
     other. None: there is only one."""
     in_group: bool = False
     """The wait ends with an error when a key or its consumer group is deleted."""
+    probe: ForOneKey | None = None
+    """For a command that only reads: returns a cheaper command that finds something whenever `only` does."""
 
     def may_wait(self, args: list[bytes]) -> bool:
         """Tell whether a call may have to wait. Also true for an invalid timeout, which is refused later."""
@@ -65,11 +70,11 @@ def waits_for(kind: int, position: int) -> Waits:
     return Waits(lambda args: parse_timeout(args[position]), kind, only)
 
 
-def _only_key(args: list[bytes], key: bytes) -> list[bytes]:
+def _only_key(args: list[bytes], place: int, _count: int) -> list[bytes]:
     """Return BLPOP key [key ...] timeout for one key. A try does not wait, so it needs no timeout."""
-    return [args[0], key, b"0"]
+    return [args[0], args[1 + place], b"0"]
 
 
-def _only_key_of_several(args: list[bytes], key: bytes) -> list[bytes]:
+def _only_key_of_several(args: list[bytes], place: int, count: int) -> list[bytes]:
     """Return BLMPOP timeout numkeys key [key ...] LEFT for one key."""
-    return [*args[:2], b"1", key, *args[3 + int(args[2]) :]]
+    return [*args[:2], b"1", args[3 + place], *args[3 + count :]]

@@ -13,12 +13,15 @@ from respraft.server.deferred import Deferred
 Name: TypeAlias = tuple[int, bytes]
 """A database and a key."""
 
-QueueName: TypeAlias = tuple[int, bytes]
-"""The type that clients wait for, and their consumer group. Only clients of one queue compete for the
-elements of a key."""
+QueueName: TypeAlias = tuple[int, bytes | None]
+"""The type that clients wait for, and their consumer group if they have one. Only clients of one queue
+compete for the elements of a key."""
 
 KEY_BYTES: Final = 500
 """Memory for each key that a client waits for, without the key's name."""
+
+WORD_BYTES: Final = 50
+"""Memory for each word of its command, without the word's text."""
 
 
 class Waiter:
@@ -32,10 +35,11 @@ class Waiter:
         "database",
         "definition",
         "ending",
+        "key_count",
         "keys",
-        "keys_bytes",
         "late",
         "looks",
+        "memory_bytes",
         "queue",
         "reads",
         "reply",
@@ -66,9 +70,14 @@ class Waiter:
         self.reads = definition.kind is Kind.READ
         """It takes no element away from other clients."""
         keys = args[1:2] if waits.only is None else keys_of(definition, args)
-        self.keys = [(database, key) for key in (keys if len(keys) == 1 else dict.fromkeys(keys))]
-        self.keys_bytes = sum([len(key) + KEY_BYTES for _, key in self.keys])
-        self.queue: QueueName = waits.type, b"" if waits.queue is None else waits.queue(args)
+        self.key_count = len(keys)
+        """A key may count twice, because a command may name it twice."""
+        self.keys: dict[Name, int] = {}
+        """Each key, with its position among the keys of the command."""
+        for place, key in enumerate(keys):
+            self.keys.setdefault((database, key), place)
+        self.memory_bytes = sum(map(len, args)) + WORD_BYTES * len(args) + KEY_BYTES * len(keys)
+        self.queue: QueueName = waits.type, None if waits.queue is None else waits.queue(args)
         self.reply = Deferred()
         self.waited = False
         """It has found nothing so far."""
@@ -88,10 +97,15 @@ class Waiter:
         """From CLIENT UNBLOCK: the reply if the try that is under way finds nothing."""
         self.timer: asyncio.TimerHandle | None = None
 
-    def command_for(self, key: bytes) -> Args:
+    def command_for(self, name: Name) -> Args:
         """Return the command that finds what is in one of the keys."""
         only = self.waits.only
-        return self.args if only is None else only(self.args, key)
+        return self.args if only is None else only(self.args, self.keys[name], self.key_count)
+
+    def probe_for(self, name: Name) -> Args:
+        """Return a cheap command that tells whether a key has something for a client that only reads."""
+        probe = self.waits.probe
+        return self.command_for(name) if probe is None else probe(self.args, self.keys[name], self.key_count)
 
     def answer(self, answer: Answer) -> None:
         """Take the reply to a try."""

@@ -17,7 +17,9 @@ through the log, or through a read barrier if it only reads. If a try finds noth
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
 from respraft.commands.definition import ALL_BUT_LAST, Args, Definition
@@ -35,7 +37,7 @@ from respraft.keyspace.record import LIST, STREAM
 from respraft.node.answering import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.resp.errors import ReplyError, wrong_type
+from respraft.resp.errors import ReplyError, syntax_error, wrong_type
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
@@ -48,8 +50,14 @@ KINDS: Final = GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DA
 KEYS_MAX: Final = 10_000
 """Keys that one client can wait for."""
 
+OPTIONS_MAX: Final = 100
+"""Words of a waiting command, besides two for each key. The command is copied for each key."""
+
 KEYS_BYTES_MAX: Final = 256 << 20
-"""Memory for the keys that all clients of a node wait for."""
+"""Memory for the commands of all waiting clients of a node."""
+
+SERVE_S_MAX: Final = 0.01
+"""Time for serving queues at once. The other queues follow in the next pass of the event loop."""
 
 TRIES_MAX: Final = 256
 """Clients of one queue that are tried at once: 5 ms of work. The other clients follow later."""
@@ -95,15 +103,18 @@ class WaitingRoom:
         *,
         keys_max: int = KEYS_MAX,
         keys_bytes_max: int = KEYS_BYTES_MAX,
+        clock_s: Callable[[], float] = time.perf_counter,
     ) -> None:
         """Begin without clients. Effects are only collected while somebody waits."""
         self._owner = owner
         self._effects = effects
         self._loop = loop
         self._meter = meter
+        self._clock_s = clock_s
         # For each key and queue those who wait; the first one has waited longest.
         self._queues: dict[Name, dict[QueueName, dict[Waiter, None]]] = {}
-        self._changed: dict[tuple[Name, QueueName], None] = {}  # Queues for `_serve_changed`.
+        self._changed: OrderedDict[tuple[Name, QueueName], None] = OrderedDict()  # For `_serve_changed`.
+        self._serves = False  # `_serve_changed` is going to run.
         self._by_client: dict[Client, Waiter] = {}
         self._keys_bytes = 0
         self._keys_max = keys_max
@@ -132,11 +143,13 @@ class WaitingRoom:
         assert definition.waits is not None, "the caller has checked this"
         timeout_ms = definition.waits.timeout(args)
         waiter = Waiter(self.answered, client, database, definition, args)
-        if len(waiter.keys) > self._keys_max:
+        if waiter.key_count > self._keys_max:
             raise ReplyError("ERR", f"too many keys: a client can wait for at most {self._keys_max}")
-        if self._keys_bytes + waiter.keys_bytes > self._keys_bytes_max:
+        if len(args) > 2 * waiter.key_count + OPTIONS_MAX:
+            raise syntax_error()
+        if self._keys_bytes + waiter.memory_bytes > self._keys_bytes_max:
             raise ReplyError("ERR", "clients of this node wait for too many keys. Connect to another node")
-        self._keys_bytes += waiter.keys_bytes
+        self._keys_bytes += waiter.memory_bytes
         if not self._by_client:
             self._effects.listen(self, KINDS, for_clients=True)
         self._by_client[client] = waiter
@@ -213,7 +226,7 @@ class WaitingRoom:
                 waiter = _next_taker(queue, kind)
                 # A client with several keys may get what is left in the first key of the group.
                 if waiter is not None and (name == first or len(waiter.keys) == 1):
-                    self._try_for(waiter, name[1])
+                    self._try_for(waiter, name)
                     if waiter.waits.only is None:
                         add_push(pushes, waiter.database, waiter.args)
 
@@ -323,8 +336,9 @@ class WaitingRoom:
     def _serve(self, names: Iterable[Name]) -> None:
         """Try as many of the clients that wait for these keys as would find something."""
         for name in names:
-            for queue in list(self._queues.get(name, {}).values()):
-                self._serve_queue(name, queue)
+            for queue_name in self._queues.get(name, ()):
+                self._changed[name, queue_name] = None
+        self._serve_changed()
 
     def _serve_with(self, waiter: Waiter) -> None:
         """Do what `_serve` does, but only for one client and for those that compete with it."""
@@ -334,21 +348,33 @@ class WaitingRoom:
 
     def _serve_soon(self, name: Name, queue_name: QueueName) -> None:
         """Serve a queue in the next pass of the event loop."""
-        if not self._changed:
-            self._loop.call_soon(self._serve_changed)
         self._changed[name, queue_name] = None
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._changed and not self._serves:
+            self._serves = True
+            self._loop.call_soon(self._next_pass)
+
+    def _next_pass(self) -> None:
+        self._serves = False
+        self._serve_changed()
 
     def _serve_changed(self) -> None:
-        changed, self._changed = self._changed, {}
-        for name, queue_name in changed:
+        until_s = self._clock_s() + SERVE_S_MAX
+        for _ in range(len(self._changed)):  # Queues that are added meanwhile wait for the next pass.
+            (name, queue_name), _ = self._changed.popitem(last=False)
             queue = self._queues.get(name, {}).get(queue_name)
             if queue is not None:
                 self._serve_queue(name, queue)
+            if self._clock_s() > until_s:
+                break
+        self._schedule()
 
     def _serve_queue(self, name: Name, queue: dict[Waiter, None]) -> None:
         for waiter in self._due(name, queue):
             if not waiter.tried:
-                self._try_for(waiter, name[1])
+                self._try_for(waiter, name)
 
     def _due(self, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
         """Return the clients of a queue that would find something if they ran now, one after the other."""
@@ -366,7 +392,7 @@ class WaitingRoom:
                     break
         if not waiters:
             return []
-        replies = self._owner.rehearse(_commands_for(name, waiters))
+        replies = self._owner.rehearse((name[0], waiter.command_for(name)) for waiter in waiters)
         if first.waits.in_group and isinstance(replies[0], ReplyError):
             for waiter in [waiter for waiter in queue if not waiter.tried]:
                 self._finish(waiter, self._late_reply(waiter, replies[0]))
@@ -375,7 +401,6 @@ class WaitingRoom:
 
     def _due_readers(self, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
         """Return readers that would find something. If there are many, the others follow in the next pass."""
-        database, key = name
         finds: dict[tuple[bytes, ...], bool] = {}  # Equal commands are rehearsed once.
         due: list[Waiter] = []
         for waiter in queue:
@@ -383,17 +408,17 @@ class WaitingRoom:
                 self._serve_soon(name, waiter.queue)
                 break
             if waiter.waited and not waiter.tried:
-                words = tuple(waiter.command_for(key))
+                words = tuple(waiter.probe_for(name))
                 if words not in finds:
-                    finds[words] = not is_nil(self._owner.rehearse([(database, list(words))])[0])
+                    finds[words] = not is_nil(self._owner.rehearse([(name[0], list(words))])[0])
                 if finds[words]:
                     due.append(waiter)
         return due
 
-    def _try_for(self, waiter: Waiter, key: bytes) -> None:
+    def _try_for(self, waiter: Waiter, name: Name) -> None:
         """Submit the command of a client for one of its keys."""
-        self._try(waiter, waiter.command_for(key))
-        waiter.tried_key = key
+        self._try(waiter, waiter.command_for(name))
+        waiter.tried_key = name[1]
 
     def _try(self, waiter: Waiter, args: Args) -> None:
         """Submit the command of a client."""
@@ -438,7 +463,7 @@ class WaitingRoom:
                 self._serve_soon(name, waiter.queue)  # The client may not have taken its element.
             if not queues:
                 del self._queues[name]
-        self._keys_bytes -= waiter.keys_bytes
+        self._keys_bytes -= waiter.memory_bytes
         del self._by_client[waiter.client]
         if not self._by_client:
             self._effects.listen(self, 0)
@@ -455,12 +480,6 @@ def _next_taker(queue: dict[Waiter, None], kind: int) -> Waiter | None:
         if not waiter.tried:
             return waiter
     return None
-
-
-def _commands_for(name: Name, waiters: list[Waiter]) -> Iterator[tuple[int, Args]]:
-    """Yield the commands of clients for one key. A rehearsal often needs only the first ones."""
-    for waiter in waiters:
-        yield name[0], waiter.command_for(name[1])
 
 
 def _refusal(waiter: Waiter) -> ReplyError | None:

@@ -9,6 +9,7 @@ from typing import cast
 import pytest
 
 from respraft.commands.access_rules import User
+from respraft.commands.limits import REHEARSAL_WORK_MAX
 from respraft.commands.table import lookup
 from respraft.commands.transactions import encode_transaction
 from respraft.replica.answer import Answer, Refusal
@@ -18,7 +19,15 @@ from respraft.resp.replies import Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
 from respraft.server.waiter import KEY_BYTES
-from respraft.server.waiting import CHECK_S, KEYS_BYTES_MAX, KEYS_MAX, RETRY_S, TRIES_MAX, WaitingRoom
+from respraft.server.waiting import (
+    CHECK_S,
+    KEYS_BYTES_MAX,
+    KEYS_MAX,
+    RETRY_S,
+    SERVE_S_MAX,
+    TRIES_MAX,
+    WaitingRoom,
+)
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import FakeClient, FakeTimers
 
@@ -48,6 +57,8 @@ class Node:
         self.loop = Loop()
         self.tries = 0
         self.rehearsed = 0
+        self.rehearsal_s = 0.0
+        """How long it takes to rehearse a command."""
         self.refusal: Refusal | None = None
         """The answer to all groups."""
         self.stands_still = False
@@ -61,6 +72,7 @@ class Node:
             self.keyspace.machine.meter,
             keys_max=keys_max,
             keys_bytes_max=keys_bytes_max,
+            clock_s=lambda: self.rehearsed * self.rehearsal_s,
         )
         self._clients = 0
         self._withdrawn: list[Client] = []
@@ -290,6 +302,58 @@ def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
     node("XADD s 1-1 a b")
     node.room.on_effects(node.keyspace.effects)
     assert node.tries == TRIES_MAX
+    node.keyspace.effects, node.stands_still = [], False
+    node.finish()
+    assert all(reply.resolved for reply in replies)
+
+
+def test_a_key_takes_memory_each_time_that_a_command_names_it() -> None:
+    node = Node(keys_bytes_max=4 * KEY_BYTES)
+    with pytest.raises(ReplyError, match="too many keys"):
+        node.wait("BLPOP a a a a 0")
+
+
+def test_a_command_with_very_many_options_does_not_wait() -> None:
+    with pytest.raises(ReplyError, match="syntax error"):
+        Node().wait(f"XREAD {'COUNT 1 ' * 100} BLOCK 0 STREAMS s $")
+
+
+def test_a_reader_does_not_stand_behind_the_consumers_of_a_group_without_a_name() -> None:
+    node = Node()
+    node("XGROUP CREATE s '' $ MKSTREAM")
+    for name in ("one", "two"):
+        node.wait(f"XREADGROUP GROUP '' {name} BLOCK 0 STREAMS s >")
+    reply = node.wait("XREAD BLOCK 0 STREAMS s $")
+    node("XADD s 1-1 a b")
+    assert reply.resolved
+
+
+def test_readers_that_wait_for_the_same_entry_share_one_rehearsal() -> None:
+    node = Node()
+    replies = [node.wait(f"XREAD BLOCK {1000 + number} STREAMS other s 0 0") for number in range(10)]
+    node("XADD s 1-1 a b")
+    assert all(reply.resolved for reply in replies) and node.rehearsed == 1
+
+
+def test_clients_that_take_many_elements_are_tried_in_portions() -> None:
+    node, count = Node(), REHEARSAL_WORK_MAX
+    replies = [node.wait(f"BLMPOP 0 1 a LEFT COUNT {count}") for _ in range(3)]
+    node.stands_still = True
+    node("RPUSH a" + " x" * 3 * count)
+    node.room.on_effects(node.keyspace.effects)
+    assert node.tries == 1
+    node.keyspace.effects, node.stands_still = [], False
+    node.finish()
+    assert all(reply.resolved for reply in replies)
+
+
+def test_queues_wait_for_the_next_pass_if_the_others_have_taken_long() -> None:
+    node = Node()
+    replies = [node.wait(f"BLPOP {key} 0") for key in "abc"]
+    node.stands_still, node.rehearsal_s = True, 2 * SERVE_S_MAX
+    node("RPUSH a 1", "RPUSH b 1", "RPUSH c 1")
+    node.room.on_effects(node.keyspace.effects)
+    assert node.tries == 1
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
     assert all(reply.resolved for reply in replies)
