@@ -392,6 +392,8 @@ class ClientConnection(ClientSocket):
         """Answer the client when a reply is there."""
         self.in_flight = True
         self._group = None
+        self._queue.waits = True
+        self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
         reply.when_resolved(lambda reply: self._owner.answer_soon(Answer(self, 1, (reply,))))
         if self._ended:
@@ -399,7 +401,7 @@ class ClientConnection(ClientSocket):
 
     def answer(self, answer: Answer) -> None:
         """Write the replies to the group in flight, and continue with the next commands."""
-        self.in_flight = False
+        self.in_flight = self._queue.waits = False
         self._turns.answered(self._submitted)
         self._submitted = 0
         if self._transport is None:
@@ -463,7 +465,7 @@ class ClientConnection(ClientSocket):
 
     def run_again(self, args: Command) -> None:
         """Run a command that CLIENT PAUSE has held back, and continue with the next commands."""
-        self.in_flight = False
+        self.in_flight = self._queue.waits = False
         self.commands_total -= 1
         self._queue.commands.insert(0, args)
         if self._closing:

@@ -45,6 +45,9 @@ COPIED_BYTES_A_STEP: Final = 1024
 """Number of bytes that are received and copied in the time of one step."""
 INPUT_BYTES_MAX: Final = 64 << 10
 """If more unparsed bytes of a client wait, its socket is not read."""
+BEHIND_WAIT_BYTES_MAX: Final = 4 << 20
+"""The limit for a client that waits for a key. A node notices that a client has gone only when it has read
+everything. Until then, it would give the next element to this client."""
 QUEUED_BYTES_MAX: Final = 1 << 20
 """If the parsed requests of a client are larger than this, its socket is not read."""
 COMMAND_OVERHEAD_BYTES: Final = 200
@@ -98,6 +101,8 @@ class RequestQueue:
         has logged in."""
         self.checks_each = False
         """`check` may refuse a command and allow one that is alike. During a pause, some scripts wait."""
+        self.waits = False
+        """The present command of the client may wait for a long time."""
         self._parser = parser
         self._table = table
         self._meter = meter
@@ -120,6 +125,8 @@ class RequestQueue:
     @property
     def full(self) -> bool:
         """Whether so much waits that the socket should not be read."""
+        if self.waits:
+            return self.bytes + self.input_bytes > BEHIND_WAIT_BYTES_MAX
         return self.bytes > QUEUED_BYTES_MAX or self.input_bytes > INPUT_BYTES_MAX
 
     @property

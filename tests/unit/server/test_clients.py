@@ -31,6 +31,7 @@ from respraft.server.pausing import Pause
 from respraft.server.refusals import refusal_error
 from respraft.server.request_queue import (
     ALIKE_MAX,
+    BEHIND_WAIT_BYTES_MAX,
     GROUP_COMMANDS_START,
     GROUP_REPLY_BYTES,
     QUEUED_BYTES_MAX,
@@ -783,3 +784,12 @@ def test_a_client_that_caches_gets_a_reply_and_its_invalidations_in_one_write(pe
     while peer.owner.soon:
         peer.owner.next_pass()
     assert peer.take() == b"+OK\r\n>invalidation"
+
+
+def test_the_socket_of_a_client_that_waits_is_read_so_that_its_end_is_noticed(peer: Peer) -> None:
+    peer.send("RAFT.LEADER")
+    line = "ECHO " + "x" * 993
+    peer.send(*[line] * 200)
+    assert peer.transport.reading
+    peer.send(*[line] * (BEHIND_WAIT_BYTES_MAX // 1000))
+    assert not peer.transport.reading
