@@ -26,18 +26,8 @@ BYTES_SHOWN: Final = 128
 _SECRETS: Final = {b"auth": (1, 2), b"requirepass": (1,), b"masterauth": (1,)}
 """For each option: the positions of its secret arguments, counted from the option."""
 
-_ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in range(256) if not ord(" ") <= byte <= ord("~")} | {
-    ord(character): escape
-    for character, escape in {
-        "\n": "\\n",
-        "\r": "\\r",
-        "\t": "\\t",
-        "\a": "\\a",
-        "\b": "\\b",
-        '"': '\\"',
-        "\\": "\\\\",
-    }.items()
-}
+_ESCAPES: Final = ((b"\\\\", b"\0"), (b"\\x07", b"\\a"), (b"\\x08", b"\\b"), (b'"', b'\\"'), (b"\0", b"\\\\"))
+"""Turn the escapes of Python into those of Redis. Meanwhile, a zero byte stands for an escaped backslash."""
 
 
 class Source(Protocol):
@@ -142,5 +132,12 @@ def _shown(args: Args) -> Args:
 
 
 def _quote(args: Args) -> bytes:
-    words = [f' "{word.decode("latin-1").translate(_ESCAPES)}"' for word in args]
-    return "".join(words).encode() + b"\r\n"
+    return b"".join([b' "%b"' % _escaped(word) for word in args]) + b"\r\n"
+
+
+def _escaped(word: bytes) -> bytes:
+    text = word.decode("latin-1").encode("unicode_escape")
+    if len(text) > len(word) or b'"' in word:
+        for old, new in _ESCAPES:
+            text = text.replace(old, new)
+    return text

@@ -41,6 +41,8 @@ def make_monitors(used: list[bool] | None = None) -> Monitors:
     [
         ([b"get", b"k"], b'"get" "k"'),
         ([b"SET", b"k", b'a"\\\n\r\t\a\b\x00\xff'], b'"SET" "k" "a\\"\\\\\\n\\r\\t\\a\\b\\x00\\xff"'),
+        ([b"GET", b"\\x07\\\a\x7f'"], b'"GET" "\\\\x07\\\\\\a\\x7f\'"'),
+        ([b"GET", b'"'], b'"GET" "\\""'),
         ([b"AUTH", b"user", b"secret"], b'"AUTH" "(redacted)" "(redacted)"'),
         (
             [b"HELLO", b"3", b"AUTH", b"user", b"secret", b"SETNAME", b"x"],
