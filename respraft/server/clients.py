@@ -311,6 +311,7 @@ class ClientConnection(ClientSocket):
                     break
         if local_commands:
             self._turns.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
+            self._owner.subscriptions.neighbours.tell_changes()  # Before SUBSCRIBE has its reply.
         self.commands_total += taken
         if taken:
             self.last_command = commands[taken - 1][0]

@@ -86,8 +86,15 @@ class Neighbours:
     def changed(self, kind: int, name: bytes) -> None:
         """Tell the others at the end of this pass that the number of subscribers has changed."""
         if not self._changed:
-            self._call_soon(self._tell_changes)
+            self._call_soon(self.tell_changes)
         self._changed[kind, name] = None
+
+    def tell_changes(self) -> None:
+        """Tell the others now which numbers have changed."""
+        if self._changed:
+            changed, self._changed = self._changed, {}
+            for portion in _portions(changed):
+                self._send(self._nodes, portion)
 
     def link_up(self, peer: NodeId) -> None:
         """Tell a node everything."""
@@ -178,11 +185,6 @@ class Neighbours:
         node.bytes -= len(name) + NAME_BYTES
         if kind == PATTERN:
             node.patterns.remove(name)
-
-    def _tell_changes(self) -> None:
-        changed, self._changed = self._changed, {}
-        for portion in _portions(changed):
-            self._send(self._nodes, portion)
 
     def _send(self, peers: Iterable[NodeId], names: list[Name]) -> None:
         data = _encode([(kind, name, self._count(kind, name)) for kind, name in names])

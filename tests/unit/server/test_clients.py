@@ -793,3 +793,15 @@ def test_the_socket_of_a_client_that_waits_is_read_so_that_its_end_is_noticed(pe
     assert peer.transport.reading
     peer.send(*[line] * (BEHIND_WAIT_BYTES_MAX // 1000))
     assert not peer.transport.reading
+
+
+def test_other_nodes_hear_of_a_subscription_before_the_client_has_its_reply(peer: Peer) -> None:
+    """The client may ask another node for PUBSUB NUMSUB next."""
+    written: list[bytes] = []
+    subscriptions = peer.owner.subscriptions = make_subscriptions(
+        lambda _to, _data: written.append(peer.take())
+    )
+    subscriptions.neighbours.link_up(2)
+    subscriptions.subscribe(peer.connection, subscriptions.channels, b"news")
+    peer.send("SUBSCRIBE news")
+    assert written == [b""] and peer.take()

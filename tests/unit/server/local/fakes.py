@@ -136,12 +136,12 @@ def make_slow_readers() -> SlowReaders:
     return SlowReaders(lambda: CONFIG.client, time_s=lambda: 0.0, warn=lambda _text: None)
 
 
-def make_subscriptions() -> Subscriptions:
+def make_subscriptions(tell: Callable[[int, bytes], None] = lambda _peer, _data: None) -> Subscriptions:
     """Return subscriptions that get no messages."""
     return Subscriptions(
         make_effects(),
         make_slow_readers(),
-        tell=lambda _peer, _data: None,
+        tell=tell,
         call_soon=lambda _call: None,
         when_used=lambda _used: None,
         warn=lambda _text: None,
