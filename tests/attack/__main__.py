@@ -22,8 +22,9 @@ from typing import Final
 import redis
 
 from tests.attack import floods
-from tests.attack.floods import FLOODS, MIB, Flood
+from tests.attack.floods import FLOODS
 from tests.attack.probes import NOTHING, Sample, measure
+from tests.attack.senders import MIB, Flood
 from tests.benchmark.machine import end_servers_on_sigterm
 from tests.benchmark.table import markdown
 from tests.process.cluster import Cluster

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from multiprocessing.connection import Connection
 from typing import Final
 
-from tests.attack.floods import command
+from tests.attack.senders import command
 from tests.process.ports import LOOPBACK
 
 PERIOD_S: Final = 0.01

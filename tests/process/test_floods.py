@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from respraft.commands.limits import WRITE_WORK_MAX
-from tests.attack.floods import END, ENDED, command, connect, send_and_read
+from tests.attack.senders import END, ENDED, command, connect, send_and_read
 from tests.process.cluster import Cluster, ClusterFactory
 from tests.process.eventually import eventually
 
