@@ -3,6 +3,8 @@
 Each slice has a turn of its own. In each turn the command runs from its beginning. It gets the elements of
 the earlier slices from here, and reads the next ones. If the key has changed in between, it begins anew,
 because a reply shows the state at one moment.
+
+A command of a transaction or a script has no slices, because all their commands see the same state.
 """
 
 from collections.abc import Callable
@@ -60,7 +62,7 @@ def read_all(
     Raises:
         Unfinished: There are more slices.
     """
-    reads = ctx.long_reads
+    reads = _reads_of(ctx)
     if size <= SLICE_ELEMENTS or reads is None:
         spend_on_elements(ctx, found, size)
         return part(0, size)
@@ -79,6 +81,11 @@ def read_all(
     del reads[identity]
     elements: list[_Element] = progress.elements
     return elements
+
+
+def _reads_of(ctx: Context) -> dict[int, Any] | None:
+    """Return what long reads have so far. None: the present command must end in this turn."""
+    return None if ctx.inside else ctx.long_reads
 
 
 def begin_turn(reads: dict[int, Any]) -> None:

@@ -7,6 +7,7 @@ import pytest
 from respraft.commands import long_reads, sorted_set_ranges
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
+from respraft.commands.transactions import encode_transaction
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -104,6 +105,15 @@ def test_a_read_ends_although_its_key_changes_all_the_time(machine: KeyspaceMach
 def test_a_long_read_between_the_writes_of_an_entry_ends_at_once(machine: KeyspaceMachine) -> None:
     replies = machine.apply(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])])
     assert encode_all(replies, RESP3) == encode(NUMBERS, RESP3)
+
+
+def test_a_long_read_in_a_transaction_or_a_script_ends_at_once(machine: KeyspaceMachine) -> None:
+    long = [b"LRANGE", b"list", b"0", b"-1"]
+    script = [b"EVAL_RO", b"return redis.call('LRANGE', 'list', 0, -1)", b"0"]
+    assert encode_all(turn(machine, encode_transaction([long, long], [0, 0])), RESP3) == encode(
+        [NUMBERS] * 2, RESP3
+    )
+    assert encode_all(turn(machine, script), RESP3) == encode(NUMBERS, RESP3)
 
 
 def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> None:
