@@ -12,6 +12,7 @@ from typing import Any, Final, TypeVar
 
 from respraft.commands.charges import spend_on_elements
 from respraft.commands.context import Context
+from respraft.commands.key_walk import all_keys, scan_keys
 from respraft.keyspace.value import Value
 
 SLICE_ELEMENTS: Final = 10_000
@@ -80,6 +81,36 @@ def read_all(
         raise Unfinished
     del reads[identity]
     elements: list[_Element] = progress.elements
+    return elements
+
+
+def read_keys(
+    ctx: Context, args: list[bytes], part: Callable[[list[bytes]], list[_Element]], most: int | None = None
+) -> list[_Element]:
+    """Look at all keys of a database. If this takes several turns, keys that change meanwhile may be missed,
+    as in SCAN.
+
+    Args:
+        ctx: The command's.
+        args: The command.
+        part: Returns the elements for some of the keys.
+        most: End after so many elements. None: look at all keys.
+
+    Raises:
+        Unfinished: There are more slices.
+    """
+    reads = _reads_of(ctx)
+    if reads is None:
+        return part(list(all_keys(ctx)))[:most]
+    progress = reads.setdefault(id(args), _Progress(args, None, 0))
+    progress.position, keys = scan_keys(ctx, progress.position, SLICE_ELEMENTS)
+    progress.elements += part(keys)
+    progress.idle_turns = 0
+    ctx.spend(len(progress.elements))
+    if progress.position and (most is None or len(progress.elements) < most):
+        raise Unfinished
+    del reads[id(args)]
+    elements: list[_Element] = progress.elements[:most]
     return elements
 
 

@@ -1,14 +1,13 @@
 """Hash slots of Redis Cluster: CLUSTER KEYSLOT, COUNTKEYSINSLOT and GETKEYSINSLOT."""
 
 from binascii import crc_hqx
-from collections.abc import Iterator
-from itertools import islice
+from functools import partial
 from typing import Final
 
 from respraft.commands.arguments import parse_from
 from respraft.commands.context import Context
 from respraft.commands.definition import STALE, Args, Kind, command
-from respraft.commands.key_walk import all_keys
+from respraft.commands.long_reads import read_keys
 from respraft.commands.numbers import parse_int64
 from respraft.resp.errors import ReplyError
 
@@ -31,17 +30,23 @@ def keyslot(_ctx: Context, args: Args) -> int:
 @command("CLUSTER|COUNTKEYSINSLOT", arity=3, flags=STALE, kind=Kind.READ)
 def countkeysinslot(ctx: Context, args: Args) -> int:
     """Return how many keys a slot has. This looks at all keys."""
-    return sum([1 for _ in _keys_in_slot(ctx, args[2])])
+    slot = _parse_slot(args[2])
+    return sum(read_keys(ctx, args, lambda keys: [len(_in_slot(slot, keys))]))
 
 
 @command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ)
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
     """Return some keys of a slot. This looks at all keys."""
-    return list(islice(_keys_in_slot(ctx, args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")))
+    slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
+    return read_keys(ctx, args, partial(_in_slot, slot), most)
 
 
-def _keys_in_slot(ctx: Context, text: bytes) -> Iterator[bytes]:
+def _parse_slot(text: bytes) -> int:
     slot = parse_int64(text)
     if not 0 <= slot < SLOTS:
         raise ReplyError("ERR", "Invalid slot")
-    return (key for key in all_keys(ctx) if slot_of(key) == slot)
+    return slot
+
+
+def _in_slot(slot: int, keys: list[bytes]) -> list[bytes]:
+    return [key for key in keys if slot_of(key) == slot]

@@ -6,6 +6,7 @@ import pytest
 
 from respraft.commands import long_reads, sorted_set_ranges
 from respraft.commands.machine import KeyspaceMachine
+from respraft.commands.slots import slot_of
 from respraft.commands.table import lookup
 from respraft.commands.transactions import encode_transaction
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
@@ -114,6 +115,14 @@ def test_a_long_read_in_a_transaction_or_a_script_ends_at_once(machine: Keyspace
         [NUMBERS] * 2, RESP3
     )
     assert encode_all(turn(machine, script), RESP3) == encode(NUMBERS, RESP3)
+
+
+def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine) -> None:
+    write(machine, *[[b"SET", b"{tag}" + number, b"v"] for number in NUMBERS[:950]])
+    slot = b"%d" % slot_of(b"tag")
+    assert read(machine, [b"CLUSTER", b"COUNTKEYSINSLOT", slot]) == (10, b":950\r\n")
+    turns, keys = read(machine, [b"CLUSTER", b"GETKEYSINSLOT", slot, b"150"])
+    assert (turns, keys.count(b"{tag}")) == (2, 150)
 
 
 def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> None:
