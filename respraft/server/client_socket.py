@@ -15,6 +15,7 @@ Above the limit, the server closes the clients that use the most memory.
 """
 
 import asyncio
+from collections import deque
 from typing import Protocol, cast
 
 from respraft.commands.definition import Definition
@@ -95,26 +96,28 @@ class UnreadReplies:
     MB, the server still needs 10 MB for it.
     """
 
-    __slots__ = ("_sizes",)
+    __slots__ = ("_sizes", "_total")
 
     def __init__(self) -> None:
-        self._sizes: list[int] = []
+        self._sizes: deque[int] = deque()
+        self._total = 0
 
     def add(self, size: int) -> None:
         """Add a reply of `size` bytes."""
         self._sizes.append(size)
+        self._total += size
 
     def clear(self) -> None:
         """Remove all replies, because the client has read them."""
         self._sizes.clear()
+        self._total = 0
 
     def memory_bytes(self, unsent_bytes: int) -> int:
         """Return the memory of the replies if `unsent_bytes` of them have not been sent."""
         sizes = self._sizes
-        held = sum(sizes)
-        while sizes and held - sizes[0] >= unsent_bytes:
-            held -= sizes.pop(0)
-        return max(held, unsent_bytes)
+        while sizes and self._total - sizes[0] >= unsent_bytes:
+            self._total -= sizes.popleft()
+        return max(self._total, unsent_bytes)
 
 
 class ClientSocket(asyncio.Protocol):

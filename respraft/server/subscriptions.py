@@ -57,7 +57,8 @@ SUBSCRIBERS_A_STEP: Final = 16
 """Subscribers to a pattern that get a message in the time of one step."""
 
 JOINED_BYTES_MAX: Final = 1 << 20
-"""If a client gets more at once, the parts are not copied into one write. Clients and patterns share them."""
+"""Messages are copied into writes of up to this size. Longer ones are not copied, so that clients and
+patterns share them."""
 
 
 class Names:
@@ -309,7 +310,7 @@ class Subscriptions(EffectReceiver):
 
     def _send(self, outgoing: "_Outgoing") -> None:
         for client, pieces in outgoing.items():
-            for data in [b"".join(pieces)] if sum(map(len, pieces)) <= JOINED_BYTES_MAX else pieces:
+            for data in _writes(pieces):
                 if not self._slow_readers.send(client, data):
                     break
 
@@ -347,6 +348,18 @@ class Subscriptions(EffectReceiver):
 
 _Outgoing: TypeAlias = defaultdict[Subscriber, list[bytes]]
 """What each client gets in one write."""
+
+
+def _writes(pieces: list[bytes]) -> Iterator[bytes]:
+    """Join short pieces, because each write has its cost."""
+    start = size = 0
+    if sum(map(len, pieces)) > JOINED_BYTES_MAX:
+        for place, piece in enumerate(pieces):
+            if size and size + len(piece) > JOINED_BYTES_MAX:
+                yield b"".join(pieces[start:place])
+                start, size = place, 0
+            size += len(piece)
+    yield b"".join(pieces[start:])
 
 
 def _add(

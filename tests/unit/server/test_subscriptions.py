@@ -135,8 +135,18 @@ def test_messages_from_before_a_restart_are_not_sent_again() -> None:
 class Deaf(FakeClient):
     """A client that reads nothing."""
 
+    writes = 0
+
     def push(self, data: bytes) -> None:
         self.output_bytes += len(data)
+        self.writes += 1
+
+
+def test_many_short_messages_need_few_writes() -> None:
+    subscriptions, client = make_subscriptions([]), Deaf(1)
+    subscriptions.subscribe(client, subscriptions.patterns, b"*")
+    subscriptions.publish([(MESSAGE, b"news", bytes(module.JOINED_BYTES_MAX // 200))] * 500)
+    assert client.writes == 3
 
 
 @pytest.mark.usefixtures("much_memory")
