@@ -437,7 +437,7 @@ class ClientConnection(ClientSocket):
             self._queue.put_back(unrun)
             self.commands_total -= len(unrun)
         self._queue.adapt(len(data), answer.count)
-        if self.tracking is None:
+        if self.tracking is None or self.tracking.redirect:
             self._reply(data)
         else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
             self.in_flight = True

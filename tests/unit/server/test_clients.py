@@ -786,6 +786,14 @@ def test_a_client_that_caches_gets_a_reply_and_its_invalidations_in_one_write(pe
     assert peer.take() == b"+OK\r\n>invalidation"
 
 
+def test_a_reply_does_not_wait_for_invalidations_that_go_to_another_connection(peer: Peer) -> None:
+    peer.connection.tracking = Tracking()
+    peer.connection.tracking.redirect = 2
+    peer.send("SET k 1")
+    peer.answer(OK)
+    assert peer.take() == b"+OK\r\n"
+
+
 def test_the_socket_of_a_client_that_waits_is_read_so_that_its_end_is_noticed(peer: Peer) -> None:
     peer.send("RAFT.LEADER")
     line = "ECHO " + "x" * 993
