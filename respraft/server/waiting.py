@@ -259,8 +259,10 @@ class WaitingRoom:
         if waiter.reply.resolved:
             return
         if answer.refusal in _NOT_EXECUTED:
-            if waiter.late or waiter.ending is not None:
-                self._finish(waiter, waiter.ending or NULL_ARRAY)
+            if waiter.ending is not None:
+                self._finish(waiter, waiter.ending)
+            elif waiter.late:  # Without the last look, this node cannot know that there is no element.
+                self._finish(waiter, self._owner.refusal_error(answer.refusal))
             else:
                 self._loop.call_later(RETRY_S, self._retry, waiter)
             return

@@ -18,6 +18,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
+from respraft.server.refusals import refusal_error
 from respraft.server.waiter import KEY_BYTES
 from respraft.server.waiting import (
     CHECK_S,
@@ -130,7 +131,7 @@ class Node:
         self._withdrawn.append(client)
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
-        raise NotImplementedError
+        return refusal_error(refusal, no_cluster="none")
 
     def rehearse(self, commands: Iterable[tuple[int, list[bytes]]]) -> list[Reply]:
         replies = self.keyspace.machine.rehearse(commands, self.keyspace.now_ms)
@@ -305,6 +306,16 @@ def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
     assert all(reply.resolved for reply in replies)
+
+
+def test_a_node_without_a_leader_does_not_say_that_there_is_no_element() -> None:
+    node = Node()
+    node("RPUSH a 1")
+    node.refusal = Refusal.NO_LEADER
+    reply = node.wait("BLPOP a 1")
+    node.loop.sleep(1)
+    node.finish()
+    assert isinstance(reply.reply, ReplyError) and reply.reply.code == "CLUSTERDOWN"
 
 
 def test_a_key_takes_memory_each_time_that_a_command_names_it() -> None:
