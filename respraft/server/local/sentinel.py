@@ -97,7 +97,7 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @_sentinel("SENTINELS", 3)
 def sentinels(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the other nodes, as each of them answers SENTINEL commands."""
-    status = _known(server, args[2])
+    status = _named(server, args[2])
     return [
         _instance(status, member, b"sentinel")
         for member in status.members
@@ -108,7 +108,7 @@ def sentinels(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @_sentinel("CKQUORUM", 3)
 def ckquorum(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Tell whether this node sees a majority."""
-    status = _known(server, args[2])
+    status = _named(server, args[2])
     voters = [member for member in status.members if member.voter]
     usable = len([member for member in voters if member.connected])
     if usable <= len(voters) // 2:
@@ -142,11 +142,23 @@ def _leader(status: NodeStatus) -> MemberStatus | None:
     )
 
 
-def _known(server: ServerView, name: bytes) -> NodeStatus:
+def _no_master() -> ReplyError:
+    return ReplyError("ERR", "No such master with that name")
+
+
+def _named(server: ServerView, name: bytes) -> NodeStatus:
     """Return the status if the master has that name."""
     status = server.raft_status()
-    if name not in names_of(status) or not _leader(status):
-        raise ReplyError("ERR", "No such master with that name")
+    if name not in names_of(status):
+        raise _no_master()
+    return status
+
+
+def _known(server: ServerView, name: bytes) -> NodeStatus:
+    """Return the status if the master has that name, and this node knows the leader."""
+    status = _named(server, name)
+    if not _leader(status):
+        raise _no_master()
     return status
 
 
