@@ -97,8 +97,8 @@ CLIENT LIST, KILL and UNBLOCK concern the clients of all nodes, and CLIENT PAUSE
 
 One command that writes can use up to {WRITE_WORK_MAX:,} elements, and one that reads up to
 {READ_WORK_MAX:,}. A command that needs more is refused, and changes nothing. HGETALL, HKEYS, HVALS, LRANGE,
-SMEMBERS, ZRANGE and its variants can return more elements, up to 256 MiB. But in a transaction, or after a write
-in the same pipeline, they too can return only {READ_WORK_MAX:,} elements. CLUSTER COUNTKEYSINSLOT and
+SMEMBERS, ZRANGE and its variants can return more elements, up to 256 MiB. But in a transaction, or after a
+write in the same pipeline, they too can return only {READ_WORK_MAX:,} elements. CLUSTER COUNTKEYSINSLOT and
 GETKEYSINSLOT look at all keys in portions, as SCAN does. They may miss keys that are created meanwhile.
 
 All commands of a transaction share these limits, and so do all commands of a script. In both, a slow command

@@ -312,14 +312,14 @@ class ClientConnection(ClientSocket):
         if local_commands:
             self._turns.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
             self._owner.subscriptions.neighbours.tell_changes()  # Before SUBSCRIBE has its reply.
+        if out and self._transport is not None:
+            self._send(self._transport, b"".join(out))
         self.commands_total += taken
         if taken:
             self.last_command = commands[taken - 1][0]
             if self.show is not None:
                 self.show(self, commands[:taken])
         queue.drop(taken)
-        if out and self._transport is not None:
-            self._send(self._transport, b"".join(out))
         if self._closing and not self.in_flight:
             self._when_idle()
 
@@ -476,6 +476,10 @@ class ClientConnection(ClientSocket):
         self.resume_reading()
 
     def end_wait(self) -> None:
-        """Let a client wait no longer for a key or for other nodes: it has probably gone, or its user was
-        deleted. Unless it gets an element at this moment, its next commands are dropped."""
-        self._owner.unblock(self, _GONE)
+        """Let a client wait no longer for a key, for other nodes or for the end of a pause. It has probably
+        gone, or its user was deleted. Unless it gets an element at this moment, its commands are dropped."""
+        if self in self._owner.pause:
+            self._owner.pause.leave(self)
+            self._owner.answer_soon(Answer(self, 1, (_GONE,)))
+        else:
+            self._owner.unblock(self, _GONE)

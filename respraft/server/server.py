@@ -203,10 +203,10 @@ class Server(Connections):
         await self.cluster.close()
         if self._listener is not None:
             self._listener.close()
+        self.pause.end()  # First, because the commands that it held may begin to wait.
         self.waiting.close()
         self.copies.close()
         self.downloads.close()
-        self.pause.end()
         await self.end_clients(seconds)
 
     def abort(self) -> None:

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from tests.process import wire
-from tests.process.cluster import Cluster
+from tests.process.cluster import Cluster, ClusterFactory
 from tests.process.eventually import eventually
 from tests.process.ports import LOOPBACK
 from tests.process.redis import port_of, redis_server
@@ -148,3 +148,18 @@ def test_a_client_that_has_closed_its_side_continues_behind_an_element(shared_cl
         connection.send("RPUSH last 1 | BLPOP last 0 | PING")
         stream.shutdown(socket.SHUT_WR)
         assert [connection.read() for _ in range(3)] == [1, [b"last", b"1"], b"PONG"]
+
+
+def test_shutdown_ends_a_wait_that_a_pause_has_held(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(nodes=1).start()
+    with (
+        cluster.client(1) as client,
+        socket.create_connection((LOOPBACK, cluster.nodes[1].client_port)) as stream,
+    ):
+        client.client_pause(60_000, all=False)
+        connection = wire.Connection(stream)
+        connection.send("BLPOP queue 0")
+        eventually(lambda: client.info("clients")["blocked_clients"] == 1)
+        with socket.create_connection(stream.getpeername()) as other:
+            other.sendall(b"SHUTDOWN\r\n")
+            assert connection.read().startswith("error: UNBLOCKED this node stops")
