@@ -79,6 +79,7 @@ class Context:
         "lookups",
         "now_ms",
         "receivers",
+        "request",
         "revision",
         "scripting",
         "step",
@@ -126,6 +127,8 @@ class Context:
         self.effects = Effects()
         self.large = large or LargeCollections()
         self.lookups = lookups or Lookups()
+        self.request: list[bytes] = []
+        """The present read, as the client's group has it. Its identity is the same in each turn."""
         self.long_reads: dict[int, Any] | None = None
         """What long reads have so far (`long_reads.py`). None: no read may need more turns."""
         self._keyspace, self._own_draws = keyspace, own_draws

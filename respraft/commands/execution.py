@@ -140,12 +140,13 @@ class Execution:
         replies: list[Reply] = []
         reads_left, done = ENTRY_READ_BYTES_MAX, 0
         # Reads run on this node alone. So nothing that they do may count against the writes.
-        for place, (position, database, _) in enumerate(reads):
+        for place, (position, database, request) in enumerate(reads):
             done = self._run_writes(writes, revision, done, position, replies)
             if done < position:
                 return replies
             context.use(database)
             context.user = found.users[place] if found.users else None
+            context.request = request
             self._meter.lookups.begin()
             ran = reads_left >= 0
             replies.append(self._run_read(found.definitions[place], found.commands[place]) if ran else busy())
@@ -205,12 +206,19 @@ class Execution:
         return self._context.effects.take()
 
     def read(
-        self, commands: Sequence[Args], databases: Sequence[int], log_time_ms: int, now_ms: int
+        self,
+        commands: Sequence[Args],
+        requests: list[Args],
+        databases: Sequence[int],
+        log_time_ms: int,
+        now_ms: int,
     ) -> list[Reply] | None:
         """Answer reads; None when a key is due that the log's time has not reached.
 
         Past `READ_BYTES_MAX` the replies end, and the commands behind them have not run. They also end at a
         long read that needs more turns (`long_reads.py`). It goes on when it comes again.
+
+        `requests` are the commands as the groups have them. `commands` may be copies, or columns.
         """
         context = self._context
         begin_turn(self._long_reads)
@@ -221,7 +229,7 @@ class Execution:
         if isinstance(calls.commands, Columns) and not calls.ends[0]:
             calls.commands = list(calls.commands)  # They run one by one.
         try:
-            return self._run_reads(calls)
+            return self._run_reads(calls, requests)
         except DeadlineAhead:
             return None
         finally:
@@ -408,7 +416,7 @@ class Execution:
         undo(self._keyspace.journal, length)
         self._context.use(self._context.database)  # SWAPDB may be among them.
 
-    def _run_reads(self, calls: Calls) -> list[Reply]:
+    def _run_reads(self, calls: Calls, requests: list[Args]) -> list[Reply]:
         """Run reads until they have looked at `READ_BYTES_MAX`."""
         context = self._context
         databases, ends = calls.databases, calls.ends
@@ -429,6 +437,7 @@ class Execution:
                 position = len(replies)
                 continue
             context.user = calls.users[position] if calls.users else None
+            context.request = requests[position]
             try:
                 replies.append(self._run_read(calls.definitions[position], calls.commands[position]))
             except Unfinished:

@@ -67,11 +67,11 @@ def read_all(
     if size <= SLICE_ELEMENTS or reads is None:
         spend_on_elements(ctx, found, size)
         return part(0, size)
-    identity, record = id(args), ctx.data.get(args[1])
+    identity, record = id(ctx.request), ctx.data.get(args[1])
     progress = reads.get(identity)
     if progress is None or progress.record != record:
         restarts = 0 if progress is None else progress.restarts + 1
-        progress = reads[identity] = _Progress(args, record, restarts)
+        progress = reads[identity] = _Progress(ctx.request, record, restarts)
     start = progress.position
     stop = min(size, start + SLICE_ELEMENTS) if progress.restarts < RESTARTS_MAX else size
     progress.elements += part(start, stop)
@@ -85,14 +85,13 @@ def read_all(
 
 
 def read_keys(
-    ctx: Context, args: list[bytes], part: Callable[[list[bytes]], list[_Element]], most: int | None = None
+    ctx: Context, part: Callable[[list[bytes]], list[_Element]], most: int | None = None
 ) -> list[_Element]:
     """Look at all keys of a database. If this takes several turns, keys that change meanwhile may be missed,
     as in SCAN.
 
     Args:
         ctx: The command's.
-        args: The command.
         part: Returns the elements for some of the keys.
         most: End after so many elements. None: look at all keys.
 
@@ -102,14 +101,14 @@ def read_keys(
     reads = _reads_of(ctx)
     if reads is None:
         return part(list(all_keys(ctx)))[:most]
-    progress = reads.setdefault(id(args), _Progress(args, None, 0))
+    progress = reads.setdefault(id(ctx.request), _Progress(ctx.request, None, 0))
     progress.position, keys = scan_keys(ctx, progress.position, SLICE_ELEMENTS)
     progress.elements += part(keys)
     progress.idle_turns = 0
     ctx.spend(len(progress.elements))
     if progress.position and (most is None or len(progress.elements) < most):
         raise Unfinished
-    del reads[id(args)]
+    del reads[id(ctx.request)]
     elements: list[_Element] = progress.elements[:most]
     return elements
 

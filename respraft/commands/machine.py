@@ -146,7 +146,7 @@ class KeyspaceMachine:
         rows = [args for _, args in commands]
         calls = by_columns(rows)
         try:
-            replies = self._execution.read(calls, databases, log_time_ms, now_ms)
+            replies = self._execution.read(calls, rows, databases, log_time_ms, now_ms)
         finally:
             self._keyspace.trim()
         if replies is None:
@@ -177,7 +177,7 @@ class KeyspaceMachine:
         self._show = self._execution.scripting.show = show
 
     def has_read(self, origin: int) -> bool:
-        """Tell whether a script that has just run has read keys (`Scripting.note_reader`)."""
+        """Tell whether a script that has just run has read keys (`Scripting.has_read`)."""
         return self._execution.scripting.has_read(origin)
 
     def may_only_read(self, args: list[bytes]) -> bool:

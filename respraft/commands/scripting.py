@@ -237,7 +237,7 @@ class Scripting:
             ctx.entry_work_left -= spent // UNITS_PER_ELEMENT
             self._learn(args[1])
         if self._has_read:
-            self._readers[ctx.revision or -id(args)] = None
+            self._readers[ctx.revision or -id(ctx.request)] = None
             if len(self._readers) > READERS_MAX:
                 self._readers = dict.fromkeys(islice(self._readers, READERS_MAX // 2, None))
 

@@ -31,14 +31,14 @@ def keyslot(_ctx: Context, args: Args) -> int:
 def countkeysinslot(ctx: Context, args: Args) -> int:
     """Return how many keys a slot has. This looks at all keys."""
     slot = _parse_slot(args[2])
-    return sum(read_keys(ctx, args, lambda keys: [len(_in_slot(slot, keys))]))
+    return sum(read_keys(ctx, lambda keys: [len(_in_slot(slot, keys))]))
 
 
 @command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ)
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
     """Return some keys of a slot. This looks at all keys."""
     slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
-    return read_keys(ctx, args, partial(_in_slot, slot), most)
+    return read_keys(ctx, partial(_in_slot, slot), most)
 
 
 def _parse_slot(text: bytes) -> int:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from respraft.columns import ALIKE_MIN
 from respraft.commands import long_reads, sorted_set_ranges
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.slots import slot_of
@@ -123,6 +124,21 @@ def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine)
     assert read(machine, [b"CLUSTER", b"COUNTKEYSINSLOT", slot]) == (10, b":950\r\n")
     turns, keys = read(machine, [b"CLUSTER", b"GETKEYSINSLOT", slot, b"150"])
     assert (turns, keys.count(b"{tag}")) == (2, 150)
+
+
+def test_a_long_read_ends_although_other_clients_send_the_same_command(machine: KeyspaceMachine) -> None:
+    commands = [[b"LRANGE", b"list", b"0", b"-1"] for _ in range(ALIKE_MIN)]
+    *_, last = [turn(machine, *commands) for _ in range(10)]
+    assert encode_all(last, RESP3) == encode(NUMBERS, RESP3)
+
+
+def test_each_of_several_equal_scripts_is_known_to_have_read(machine: KeyspaceMachine) -> None:
+    """Client-side caching asks this."""
+    commands = [[b"EVAL_RO", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"] for _ in range(ALIKE_MIN)]
+    turn(machine, *commands)
+    assert all(machine.has_read(-id(args)) for args in commands)
+    machine.apply(2, NOON, [], [], [(0, 0, args) for args in commands])
+    assert all(machine.has_read(-id(args)) for args in commands)
 
 
 def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> None:
