@@ -17,7 +17,8 @@ anything is applied.
 **Time.** Each turn reads the monotonic clock and the wall clock once. The core gets one tick for every
 `TICK_MS` that has passed. After a pause of the process (SIGSTOP, a frozen virtual machine) the driver first
 reads the input from peers that has piled up, and ticks afterwards. Otherwise the node would start an election
-against a leader whose heartbeats it has received but not read.
+against a leader whose heartbeats it has received but not read. If the tick of a leader is late, the
+leader sends a heartbeat at once, because the next turn may be long, too.
 
 **Short turns.** Half of all messages change nothing or need only an answer: heartbeats, their responses, and
 acknowledgements of entries that are committed already. If a pass of the loop brings nothing else, the turn
@@ -320,7 +321,11 @@ class Driver:
         if not self._drain_begun_ms:  # Otherwise the delay has been noted.
             self._timings.lag_s.append(max(0.0, late_ms / 1000))
         begun_ms = self._drain_begun_ms or now_ms
-        paused = late_ms > LATE_TICKS * TICK_MS and now_ms - begun_ms < DRAIN_MS_MAX
+        late = late_ms > LATE_TICKS * TICK_MS
+        if late and self._replica.leading.active:
+            self.wake()
+            self._replica.leading.heartbeat_now()
+        paused = late and now_ms - begun_ms < DRAIN_MS_MAX
         if paused and (self._heard_peer or not self._drain_begun_ms):
             self._replica.resume()
             self._heard_peer = False

@@ -127,6 +127,10 @@ class RaftNode(RaftState):
         """
         leader.expect_commit(self, peer, index)
 
+    def heartbeat_now(self) -> None:
+        """Let a leader send a heartbeat in this turn. Its ticks are late, but the peers' ticks are not."""
+        self.heartbeat_tick = self.ticks
+
     def peer_unreachable(self, peer: NodeId) -> None:
         """Note that the link to a peer has ended. Messages that were sent on it may be lost."""
         leader.peer_unreachable(self, peer)

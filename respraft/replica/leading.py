@@ -135,6 +135,10 @@ class Leading:
         """Tell a follower of the entries that are committed now, without waiting for the next tick."""
         self._core.expect_commit(peer, self._core.commit_index)
 
+    def heartbeat_now(self) -> None:
+        """Tell the followers that this node is alive, if it leads."""
+        self._core.heartbeat_now()
+
     def released(self) -> list[tuple[NodeId, Index]]:
         """Return the nodes, with their sessions, whose payloads arrived during a handover that has failed."""
         return self.handover.release(self._core)

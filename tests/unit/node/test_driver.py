@@ -387,6 +387,16 @@ def test_after_a_pause_input_from_peers_is_handled_before_the_next_tick() -> Non
     assert PreVoteRequest.__name__ in machine.events, "without more heartbeats the node starts an election"
 
 
+def test_a_leader_sends_a_heartbeat_after_each_long_turn() -> None:
+    """A few ticks stand for each long turn. So its heartbeats would be too rare, and it would be deposed."""
+    cluster = Cluster(3)
+    _, machine = drive(cluster, cluster.leader_id())
+    for _ in range(3):
+        machine.events.clear()
+        machine.one_pass(300)
+        assert HeartbeatRequest.__name__ in machine.events
+
+
 def test_a_late_tick_counts_once_as_a_delay_of_the_event_loop() -> None:
     cluster = Cluster(3)
     leader_id = cluster.leader_id()
