@@ -3,6 +3,7 @@
 * **Messages**: PUBLISH beside SET, without subscribers and with 50 of them on one node.
 * **A queue**: 50 workers wait on three nodes. Each element that is pushed wakes one of them. This is compared
   with clients that send plain LPUSH and RPOP, and with SET.
+* **Another node**: one client sends to the leader, and one subscriber or worker is a client of a follower.
 * **Clients that wait** for nothing: how much processor time 5,000 of them take.
 
 The rounds alternate, and medians count. Compare only figures of one run.
@@ -270,6 +271,52 @@ def _ratios(runs: Sequence[Figures], references: Sequence[Figures], name: str) -
     return f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
+async def to_follower(ports: Sequence[int], requests: int, send: bytes, listen: bytes) -> Figures:
+    """Measure from a command at the first port until a client of the second port has the result."""
+    run = Run(requests, asyncio.get_running_loop().create_future())
+    sender, listener = await connect(ports, 2)
+    arrived: asyncio.Queue[float] = asyncio.Queue()
+    answered: asyncio.Queue[object] = asyncio.Queue()
+    subscribes = b"SUBSCRIBE" in listen
+
+    def hear(_reply: object) -> None:
+        arrived.put_nowait(time.perf_counter())
+        if not subscribes:
+            listener.call(listen, hear)
+
+    listener.call(listen, hear)
+    if subscribes:
+        await arrived.get()  # The confirmation.
+    begin_s = time.perf_counter()
+    while run.take(1):
+        start_s = time.perf_counter()
+        sender.call(send, answered.put_nowait)
+        run.complete(1, await arrived.get() - start_s)
+        await answered.get()
+    sender.close()
+    listener.close()
+    return figures(run.latencies_s, run.completed, time.perf_counter() - begin_s)
+
+
+def other_node(cluster: Cluster, rounds: int, requests: int) -> str:
+    """Compare the time until a client of a follower has a message or an element with the time of a SET."""
+    leader = cluster.nodes[cluster.leader()].client_port
+    value = b"x" * VALUE_BYTES
+    ways = {
+        "a subscriber": (packed(b"PUBLISH", b"news", value), packed(b"SUBSCRIBE", b"news")),
+        "the only worker": (packed(b"LPUSH", b"far", value), packed(b"BRPOP", b"far", b"0")),
+    }
+    sets: list[Figures] = []
+    measured: dict[str, list[Figures]] = {title: [] for title in ways}
+    for follower in cluster.followers() * rounds:
+        sets.append(uvloop.run(plain([leader], 1, requests, packed(b"SET", b"key", value))))
+        for title, commands in ways.items():
+            ports = [leader, cluster.nodes[follower].client_port]
+            measured[title].append(uvloop.run(to_follower(ports, requests, *commands)))
+    rows = [[title, _ratios(runs, sets, "p50_ms")] for title, runs in measured.items()]
+    return markdown([["client of a follower", "p50 / SET"], *rows])
+
+
 @contextmanager
 def waiting(ports: Sequence[int], count: int) -> Iterator[None]:
     """Let clients wait for elements that never come."""
@@ -310,7 +357,7 @@ def _blocked(ports: Sequence[int]) -> int:
 def main() -> int:
     """Measure what the command line asks for."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmark.messages", description=__doc__)
-    parser.add_argument("--only", choices=["messages", "queue", "waiting"])
+    parser.add_argument("--only", choices=["messages", "queue", "follower", "waiting"])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--requests", type=int, default=20_000, help="per round and row, at P=1")
     parser.add_argument("--dir", type=Path, help="disk for the servers' files (default: the temporary one)")
@@ -326,6 +373,8 @@ def main() -> int:
                 print(messages(peer, options.rounds, options.requests), end="\n\n")
             if options.only in (None, "queue"):
                 print(queues(peer.cluster, options.rounds, options.requests), end="\n\n")
+            if options.only in (None, "follower"):
+                print(other_node(peer.cluster, options.rounds, options.requests // 40), end="\n\n")
             if options.only in (None, "waiting"):
                 print(idle(peer, options.rounds))
         finally:
