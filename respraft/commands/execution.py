@@ -53,7 +53,7 @@ from respraft.commands.transactions import decode_transaction, work_of
 from respraft.commands.users import refuse
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import undo
-from respraft.resp.errors import busy, not_allowed_inside, too_big
+from respraft.resp.errors import ReplyError, not_allowed_inside, too_big
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, is_nil
 from respraft.storage.interface import StorageFailed
 
@@ -62,6 +62,11 @@ DEPTH_MAX: Final = 8
 
 _NODE_FAILED: Final = (StorageFailed, OSError, MemoryError, RecursionError)
 """Exceptions that other nodes may not have had. They must not become replies."""
+
+_READS_TOO_LONG: Final = ReplyError(
+    "BUSY",
+    "the reads in this pipeline are too long together. Send this read again, in a pipeline without writes",
+)
 
 
 class Execution:
@@ -149,7 +154,9 @@ class Execution:
             context.request = request
             self._meter.lookups.begin()
             ran = reads_left >= 0
-            replies.append(self._run_read(found.definitions[place], found.commands[place]) if ran else busy())
+            replies.append(
+                self._run_read(found.definitions[place], found.commands[place]) if ran else _READS_TOO_LONG
+            )
             self._meter.lookups.end()
             reads_left -= self._cost_of_read()
         self._run_writes(writes, revision, done, len(commands), replies)

@@ -6,6 +6,7 @@ import pytest
 
 from respraft.columns import ALIKE_MIN
 from respraft.commands import long_reads, sorted_set_ranges
+from respraft.commands.limits import ENTRY_READ_BYTES_MAX, READ_ELEMENT_BYTES
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.slots import slot_of
 from respraft.commands.table import lookup
@@ -139,6 +140,12 @@ def test_each_of_several_equal_scripts_is_known_to_have_read(machine: KeyspaceMa
     assert all(machine.has_read(-id(args)) for args in commands)
     machine.apply(2, NOON, [], [], [(0, 0, args) for args in commands])
     assert all(machine.has_read(-id(args)) for args in commands)
+
+
+def test_reads_between_the_writes_of_an_entry_share_a_limit(machine: KeyspaceMachine) -> None:
+    count = ENTRY_READ_BYTES_MAX // READ_ELEMENT_BYTES // len(NUMBERS) + 2
+    *_, last = machine.apply(2, NOON, [], [], [(0, 0, [b"LRANGE", b"list", b"0", b"-1"])] * count)
+    assert str(last).startswith("BUSY the reads in this pipeline are too long together")
 
 
 def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> None:
