@@ -27,6 +27,7 @@ from respraft.scripts.interpreter import (
     Interpreter,
     too_much_work,
 )
+from respraft.scripts.strings import TOO_MANY_UNITS
 
 READERS_MAX: Final = 10_000
 """Scripts that `Scripting.has_read` remembers."""
@@ -273,6 +274,15 @@ class Scripting:
 
     def call(self, args: Args) -> Reply:
         """Run a command of the script."""
+        try:
+            return self._call(args)
+        except ReplyError:
+            ctx = self._ctx
+            if ctx.level >= WORK_LEVEL and (ctx.work_left < 0 or ctx.bytes_left < 0):
+                self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
+            raise
+
+    def _call(self, args: Args) -> Reply:
         definition = self._free.get(args[0])
         if (
             definition is None

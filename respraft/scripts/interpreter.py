@@ -7,11 +7,23 @@ from typing import Any, Final
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.scripts.shebang import body_of, script_flags
-from respraft.scripts.state import LIST_AT, SIMPLE, Host, OutOfMemory, OutOfMemoryLate, State
+from respraft.scripts.state import (
+    EARNING_CALLS_MAX,
+    LIST_AT,
+    SIMPLE,
+    Host,
+    OutOfMemory,
+    OutOfMemoryLate,
+    State,
+)
 from respraft.scripts.values import to_error, to_integer, to_reply
 
 WORK_MAX: Final = 1_000_000
 """Units that one script may spend: 0.2 s at worst. A unit is an instruction of Lua."""
+
+CALL_UNITS: Final = 150
+"""Each call of a command adds so many units to this limit. Most of them pay for the sandbox's own
+instructions, which take little time."""
 
 COMMAND_WORK_MAX: Final = 5 * WORK_MAX
 """When the scripts of a command have spent more than this, no other begins. A transaction can run many: a job
@@ -56,6 +68,7 @@ class Limits:
     work: int = WORK_MAX
     memory_bytes: int = MEMORY_BYTES_MAX
     first_try_bytes: int = FIRST_TRY_BYTES_MAX
+    call_units: int = CALL_UNITS
 
 
 DEFAULT_LIMITS: Final = Limits()
@@ -85,7 +98,7 @@ class Interpreter:
         """Nodes with release 0.1.0 may run the same scripts. They must end the same way on all nodes."""
         self._scripts: dict[bytes, Script] = {}
         self._libraries: dict[bytes, Any] = {}
-        self._state = State(self._limits.first_try_bytes)
+        self._state = State(self._limits.first_try_bytes, self._limits.call_units)
         self._fresh: State | None = None
         """The new state that runs a script again, because it needs more memory."""
         self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
@@ -165,6 +178,11 @@ class Interpreter:
         """Count the work of a command as work of the script. `Host.call` may use this."""
         (self._fresh or self._state).take_work(units)
 
+    @property
+    def _most_work(self) -> int:
+        """What a run counts for if it has reached a limit."""
+        return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * self._limits.call_units)
+
     def _execute(
         self,
         compiled: Any,
@@ -177,16 +195,17 @@ class Interpreter:
     ) -> tuple[Any, ...]:
         """Run something, in the used Lua state if that has enough memory."""
         state = self._state
+        state.be_like_0_1_0(self.like_0_1_0)
         try:
             result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
         except OutOfMemory as error:
             self._renew()
             if self.like_0_1_0 and isinstance(error, OutOfMemoryLate):
-                self.work_left -= self._limits.work
+                self.work_left -= self._most_work
                 raise too_much_work() from None
             result = self._execute_anew(called, body_of(text), words, keys, host, seed)
         if len(result) > SIMPLE and result[1] is False and result[-1] == b"work":
-            self.work_left -= self._limits.work
+            self.work_left -= self._most_work
             raise too_much_work()
         self.work_left -= RUN_UNITS + int(result[0])
         if self._state.used() > self._clean_at:
@@ -204,12 +223,13 @@ class Interpreter:
     ) -> tuple[Any, ...]:
         """Take back what was done, and return the result in a new state."""
         host.undo()
-        state = self._fresh = State(self._limits.memory_bytes)
+        state = self._fresh = State(self._limits.memory_bytes, self._limits.call_units)
+        state.be_like_0_1_0(self.like_0_1_0)
         try:
             compiled = state.compile(code, _NAMES[called is not None], library=called is not None)
             return state.run(compiled, called, words, keys, host, self._limits.work, seed)
         except OutOfMemory:
-            self.work_left -= self._limits.work  # It took as long as much work does.
+            self.work_left -= self._most_work  # It took as long as much work does.
             raise too_much_memory() from None
         finally:
             self._fresh = None
@@ -245,7 +265,7 @@ class Interpreter:
         """Take a new Lua state."""
         self._scripts, self._libraries = {}, {}
         self._state.close()
-        self._state = State(self._limits.first_try_bytes)
+        self._state = State(self._limits.first_try_bytes, self._limits.call_units)
         self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
 
 

@@ -47,6 +47,9 @@ HOOK_PERIOD: Final = 250
 BYTES_PER_UNIT: Final = 256
 """So many bytes that are made or compared cost as much as one instruction."""
 
+EARNING_CALLS_MAX: Final = 16_000
+"""So many calls of commands raise the limit for the work of a script."""
+
 ROOM_BYTES: Final = 64 << 10
 """Lua keeps this much memory free while Python gives it a value."""
 
@@ -98,12 +101,14 @@ class OutOfMemoryLate(OutOfMemory):
 class State:
     """A Lua state that runs scripts, one after the other. `close` it at the end."""
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, call_units: int) -> None:
         """Make a new state.
 
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
+            call_units: Each call of a command raises the limit for work by so much.
         """
+        self._like_0_1_0 = False
         self._host: Host | None = None
         self._failure: BaseException | None = None
         """What the host raised."""
@@ -122,14 +127,14 @@ class State:
             max_memory=0,
         )
         self._memory_used: Any = self._runtime.get_memory_used
-        self._core: Any = self._install()
+        self._core: Any = self._install(call_units)
         self._run: Any = self._core[b"run"]
         self._end_run: Any = self._core[b"end_run"]
         self.collect()
         self._runtime.set_max_memory(bytes_max)
         self._bytes_max: int = self._runtime.get_max_memory(total=True) - ROOM_BYTES
 
-    def _install(self) -> Any:
+    def _install(self, call_units: int) -> Any:
         runtime = self._runtime
         host = {
             b"call": self._call,
@@ -146,6 +151,8 @@ class State:
             {
                 b"period": HOOK_PERIOD,
                 b"bytes_per_unit": BYTES_PER_UNIT,
+                b"call_units": call_units,
+                b"earning_calls_max": EARNING_CALLS_MAX,
                 b"source": CHUNK_NAME,
                 b"host": runtime.table_from(host),
             }
@@ -160,6 +167,12 @@ class State:
     def close(self) -> None:
         """Free the memory. Python would do it late: the state and its functions refer to each other."""
         self._runtime = self._core = self._run = self._end_run = self._memory_used = None
+
+    def be_like_0_1_0(self, is_like: bool) -> None:
+        """Choose whether the next runs have the limit of release 0.1.0, which calls do not raise."""
+        if is_like != self._like_0_1_0:
+            self._like_0_1_0 = is_like
+            self._core[b"be_like_0_1_0"](is_like)
 
     def compile(self, source: bytes, name: bytes, *, library: bool = False) -> Any:
         """Return a Lua function, or the text of the mistake.

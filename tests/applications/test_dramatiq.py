@@ -8,6 +8,7 @@ from tests.applications.trial import PYTHON, Trial
 
 MODULE = "tests.applications.dramatiq_actors"
 MESSAGES = 200
+DELAYED = 9000
 
 
 def test_each_message_is_processed_once_and_has_its_result(trial: Trial) -> None:
@@ -25,3 +26,14 @@ def test_each_message_is_processed_once_and_has_its_result(trial: Trial) -> None
     results = [backend.get_result(message, block=True, timeout=60_000) for message in messages]
     assert results == [2 * number for number in range(MESSAGES)]
     assert sorted(trial.notes(), key=int) == [str(number) for number in range(MESSAGES)]
+
+
+def test_a_delayed_message_runs_although_thousands_wait(trial: Trial) -> None:
+    """A worker fetches as many of them as one script can return."""
+    broker = RedisBroker(url=trial.url)
+    for number in range(DELAYED):
+        message = Message(queue_name="default", actor_name="double", args=(number,), kwargs={}, options={})
+        broker.enqueue(message, delay=1 if number == 0 else 3_600_000)
+    trial.start(*PYTHON, "dramatiq", MODULE, "--processes", "1")
+    trial.wait_for_notes(1)
+    assert trial.notes() == ["0"]

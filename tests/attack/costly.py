@@ -1,8 +1,8 @@
 """Find commands and functions whose charge is too low for their time: `python -m tests.attack.costly`.
 
 Scripts and transactions end when the charges of what they have done reach a limit. Here a script repeats each
-call of `costly.txt` some times, on small and on large keys. Then a transaction runs the commands that the
-script has called. Time and charge show how long each would take until the limit.
+call of `costly.txt` until its limit, on small and on large keys. Then a transaction runs some of the commands
+that the script has called. Its time and charge show how long it would take until the limit.
 
 Seconds are those of one core that has nothing else to do (`_pace`). The modules must be compiled.
 """
@@ -20,19 +20,17 @@ from typing import Final, TypeAlias
 from respraft.commands.definition import NO_SCRIPT, Args, Kind
 from respraft.commands.limits import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
 from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.scripting import FREE_ELEMENTS, UNITS_PER_ELEMENT
 from respraft.commands.table import KEYSPACE_COMMANDS, CommandTable, lookup
 from respraft.commands.transactions import COMMANDS_MAX, encode_transaction
 from respraft.replica.features import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, WORK_MAX
 from respraft.storage.state import RocksStateStore
 from tests.benchmark.table import markdown
 
 CALLS: Final = Path(__file__).with_name("costly.txt")
 
-SECONDS_MAX: Final = {"script": 0.3, "transaction": 1.3}
+SECONDS_MAX: Final = {"script": 0.6, "transaction": 1.3}
 """How long each may take."""
 
 LOOP_S: Final = 0.001
@@ -120,18 +118,10 @@ class Machine:
 
     def _measure_script(self, call: str, words: Args) -> float:
         """Return how many seconds a script may repeat a call."""
-        nothing = self._weigh_script(0, call, words)
-        count, part = FEW // 10, 0.0
-        while True:
-            weight = self._weigh_script(count, call, words)
-            part = _share(nothing, weight)
-            if part >= SHARE:
-                return nothing[0] + (weight[0] - nothing[0]) / part
-            count = int(count / max(part, SHARE / 100) * SHARE * 1.2) + 1
-
-    def _weigh_script(self, count: int, call: str, words: Args) -> _Weight:
         self.reset()
-        return self._weigh([b"EVAL", (SCRIPT % (count, call)).encode(), *words])
+        took_s, parts = self._weigh([b"EVAL", (SCRIPT % ("math.huge", call)).encode(), *words])
+        assert parts == (1.0,), "it has reached a limit"
+        return took_s
 
     def _measure_transaction(self, calls: list[tuple[int, Args]]) -> float:
         """Return how many seconds the largest transaction takes that repeats these calls."""
@@ -148,20 +138,16 @@ class Machine:
     def _weigh(self, args: Args) -> _Weight:
         """Run a command. Return its seconds, and its part of each limit."""
         execution = self.machine._execution
-        interpreter, context = execution.scripting.interpreter, execution._context
-        interpreter.work_left = COMMAND_WORK_MAX
+        context = execution._context
         pace, began_s = _pace(), time.thread_time()
         reply = self.run(args)
         took_s = (time.thread_time() - began_s) * 2 / (pace + _pace())
         if isinstance(reply, ReplyError):
             assert "too much" in reply.text, reply.text
             return took_s, (1.0,)
-        units, elements = COMMAND_WORK_MAX - interpreter.work_left, context.work_max - context.work_left
-        both = units + elements * UNITS_PER_ELEMENT if args[0] == b"EVAL" else 0
+        elements = context.work_max - context.work_left
         return took_s, (
-            units / WORK_MAX,
             elements / context.work_max,
-            both / (WORK_MAX + FREE_ELEMENTS * UNITS_PER_ELEMENT),
             (COMMAND_BYTES_MAX - context.bytes_left) / COMMAND_BYTES_MAX,
             self.machine._keyspace.written_bytes / 2 / ENTRY_BYTES_MAX,
         )
@@ -176,16 +162,6 @@ def _pace() -> float:
         times.append(time.thread_time() - began_s)
         assert texts
     return min(times) / LOOP_S
-
-
-def _share(before: _Weight, after: _Weight) -> float:
-    """Return the part of the limit that calls have used. `before` is what the preparation has taken."""
-    if after[1] == (1.0,):
-        return 1.0
-    return max(
-        (part - part_before) / (1.0 - part_before)
-        for part_before, part in zip(before[1], after[1], strict=True)
-    )
 
 
 def _keys(size: bytes, count: int) -> Iterator[Args]:

@@ -19,6 +19,8 @@ local next_sample, drawn = 0, 1 -- See `core.made`.
 local stopped = false
 local price = 1 -- What an instruction costs.
 local long_strings = 0
+local call_units, earning_calls_max = core.call_units, core.earning_calls_max
+local earning_calls = 0 -- That are left.
 
 local OWN_PRICE = 1 / 6 -- The slowest instructions of scripts take much longer than those of the sandbox.
 
@@ -40,11 +42,18 @@ local function charge(units)
   if spent > work_max or stopped then stop("work") end
 end
 
+-- Charge for calling a command. The call raises the limit, so that a script can work on many jobs of a queue.
+function core.charge_call(units)
+  if earning_calls > 0 then earning_calls, work_max = earning_calls - 1, work_max + call_units end
+  charge(units)
+end
+
 -- Begin a run, which may spend so many units. The count of instructions begins anew, too. `seed` is the same
 -- on every node.
 function core.begin(units, seed)
   spent, work_max, stopped = 0, units, false
   odd_keys, doubles, deleted = 0, 0, 0
+  earning_calls = earning_calls_max
   next_sample, drawn = FREE_STRINGS, seed % PRIME + 1
   sethook(tick, "", period)
 end

@@ -16,6 +16,13 @@ end
 core.raise = raise
 
 local CALL_UNITS = 20
+local charge_call = core.charge_call
+
+-- In release 0.1.0, calls do not raise the limit.
+function core.be_like_0_1_0(is_like)
+  charge_call = is_like and charge or core.charge_call
+end
+
 local LOG_UNITS = 1000 -- A script must not fill the disk.
 local LOG_BYTES_MAX = 1000
 
@@ -26,7 +33,7 @@ core.values_at_once = AT_ONCE
 
 -- Call a function of Python with the words of a command. Return nil and the reason if they cannot be one.
 local function send(to, ...)
-  charge(CALL_UNITS)
+  charge_call(CALL_UNITS)
   local count = select("#", ...)
   if count == 0 then return nil, "refused", "Please specify at least one argument for this redis lib call" end
   local words, changed, size = { ... }, false, 0
@@ -83,7 +90,7 @@ function redis.call(...)
   local count = select("#", ...)
   local few = count == 2 or count == 3 and type(word) == "string" and #word < LONG_BYTES
   if few and type(name) == "string" and type(key) == "string" and #key < LONG_BYTES then
-    charge(CALL_UNITS)
+    charge_call(CALL_UNITS)
     return receive(true, call(...))
   end
   return receive(true, send(call, ...))

@@ -10,7 +10,7 @@ from respraft.commands.limits import REPLIES_LEVEL, WORK_LEVEL
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import DEFAULT_LIMITS, Limits
+from respraft.scripts.interpreter import DEFAULT_LIMITS, Limits, too_much_work
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.test_transactions import NOON, Session
 
@@ -44,6 +44,29 @@ def test_a_script_may_get_much_from_its_commands(session: Session) -> None:
     session.run("SET", "text", "x" * 2_000_000)
     many = "local t = {} for i = 1, 9 do t[i] = redis.call('GETRANGE', 'text', i, -1) end return #t"
     assert session.run("EVAL", many, 0) == 9
+
+
+@pytest.mark.parametrize("level", [1, WORK_LEVEL])
+def test_a_script_may_do_more_work_if_it_calls_many_commands(session: Session, level: int) -> None:
+    """Nodes with release 0.1.0 stop it, so all nodes do that until they are upgraded."""
+    session.machine.use_level(level)
+    reply = session.run("EVAL", "for i = 1, 15000 do redis.call('set', i, i) end return 1", 0)
+    assert reply == (too_much_work() if level < WORK_LEVEL else 1)
+
+
+def test_a_script_that_calls_commands_for_ever_is_stopped(session: Session) -> None:
+    session.machine.use_level(WORK_LEVEL)
+    assert session.run("EVAL", "while true do redis.call('incr', 'k') end", 0) == too_much_work()
+    assert session.run("EXISTS", "k") == 0
+
+
+@pytest.mark.parametrize("call", ["call", "pcall"])
+def test_a_script_whose_commands_do_too_much_work_changes_nothing(session: Session, call: str) -> None:
+    session.machine.use_level(WORK_LEVEL)
+    session.run("RPUSH", "list", *range(40_000))
+    script = f"redis.call('set', 'k', 1) for i = 1, 3 do redis.{call}('lrange', 'list', 0, -1) end"
+    assert session.run("EVAL", script, 0) == too_much_work()
+    assert session.run("EXISTS", "k") == 0
 
 
 def test_one_script_does_not_use_up_the_work_of_the_next_entry(session: Session) -> None:
