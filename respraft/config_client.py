@@ -72,7 +72,7 @@ class ClientConfig:
 
     tracking_keys_max: int = limit(1_000_000, 0, 1 << 40)
     """How many keys this node remembers for clients that cache values (CLIENT TRACKING). Above it, clients
-    are told to forget the oldest ones. 0: any number. The keys may take 128 MiB in any case."""
+    are told to forget the oldest ones. 0: any number. Their names never take more than 128 MiB."""
 
     trust_network: bool = False
     """Serve clients on other machines without a password. Anybody who can reach the port can then read,

@@ -109,8 +109,8 @@ counts as more elements than it uses. A transaction can use {TRANSACTION_WORK_MA
 A connection can have {WATCHED_MAX:,} keys under WATCH, and can wait for {KEYS_MAX:,} lists, sorted sets or
 streams. Its subscriptions can take 64 MiB of memory. This is enough for 100,000 channels with short names. A
 node accepts any number of patterns whose only special character is one `*`. The number of other patterns is
-limited, because each message is compared with them. They match only channels of up to
-{CHANNEL_BYTES_MAX:,} bytes. In broadcast mode of CLIENT TRACKING, a connection can have
+limited, because each message is compared with them. If they have special characters, they do not match a
+channel of more than {CHANNEL_BYTES_MAX:,} bytes. In broadcast mode of CLIENT TRACKING, a connection can have
 {PREFIXES_MAX} prefixes.
 
 <!-- Made from the code by `make generate`. -->

@@ -128,7 +128,7 @@ class Context:
         self.large = large or LargeCollections()
         self.lookups = lookups or Lookups()
         self.request: list[bytes] = []
-        """The present read, as the client's group has it. Its identity is the same in each turn."""
+        """The original arguments of the running read. `id(request)` identifies the read across turns."""
         self.long_reads: dict[int, Any] | None = None
         """What long reads have so far (`long_reads.py`). None: no read may need more turns."""
         self._keyspace, self._own_draws = keyspace, own_draws

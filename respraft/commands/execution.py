@@ -225,7 +225,7 @@ class Execution:
         Past `READ_BYTES_MAX` the replies end, and the commands behind them have not run. They also end at a
         long read that needs more turns (`long_reads.py`). It goes on when it comes again.
 
-        `requests` are the commands as the groups have them. `commands` may be copies, or columns.
+        `requests` are the original lists of arguments. `commands` may be copies, or columns.
         """
         context = self._context
         begin_turn(self._long_reads)

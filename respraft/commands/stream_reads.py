@@ -57,7 +57,7 @@ def _only(args: Args, place: int, count: int) -> Args:
 
 
 def _probe(args: Args, place: int, count: int) -> Args:
-    """Return XREAD for the first entry of one of its keys."""
+    """Return XREAD with COUNT 1 for one key of the command."""
     return [b"XREAD", b"COUNT", b"1", b"STREAMS", args[place - 2 * count], args[place - count]]
 
 

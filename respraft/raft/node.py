@@ -128,7 +128,7 @@ class RaftNode(RaftState):
         leader.expect_commit(self, peer, index)
 
     def heartbeat_now(self) -> None:
-        """Let a leader send a heartbeat in this turn. Its ticks are late, but the peers' ticks are not."""
+        """Let a leader whose tick is late send a heartbeat now, so that no follower starts an election."""
         self.heartbeat_tick = self.ticks
 
     def peer_unreachable(self, peer: NodeId) -> None:

@@ -180,7 +180,7 @@ class Interpreter:
 
     @property
     def _most_work(self) -> int:
-        """What a run counts for if it has reached a limit."""
+        """Units that are charged for a run that has reached a limit."""
         return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * self._limits.call_units)
 
     def _execute(

@@ -48,7 +48,7 @@ BYTES_PER_UNIT: Final = 256
 """So many bytes that are made or compared cost as much as one instruction."""
 
 EARNING_CALLS_MAX: Final = 16_000
-"""So many calls of commands raise the limit for the work of a script."""
+"""Maximum number of calls that raise the limit for the work of a script."""
 
 ROOM_BYTES: Final = 64 << 10
 """Lua keeps this much memory free while Python gives it a value."""

@@ -6,7 +6,7 @@ got.
 
 All changes of one command or transaction have one revision, and come in one message. A client gets only the
 changes of keys that its user may read. After many changes that do not concern a client, it gets a message
-without events. So its last revision stays among those that the nodes remember.
+without events. So the client always has a recent revision to continue from.
 
 Remembering costs a little for each write. So a cluster begins with it at its first RAFT.WATCH, which changes
 the replicated setting `watch-history-max-revisions`.
@@ -33,8 +33,8 @@ REVISIONS: Final = 100_000
 """What the first RAFT.WATCH sets: about 30 MB."""
 
 REVISION_BYTES: Final = 1000
-"""Average memory that a change may take. If changes are larger, a node remembers fewer of them. The limit is
-never below that for `REVISIONS` changes."""
+"""Average memory that a change may take. If changes are larger, a node remembers fewer of them. The history
+may always use `REVISIONS * REVISION_BYTES` bytes."""
 
 EVENT_BYTES: Final = 150
 """Memory for an event, besides its key."""
@@ -43,7 +43,7 @@ SKIPPED_MAX: Final = REVISIONS // 10
 """After so many changes that do not concern a client, it gets a message without events."""
 
 PORTION: Final = 500
-"""Steps for one client at once. A client always gets whole changes."""
+"""Steps for one client in one pass. A change is never split, so a portion may take more steps."""
 
 CHANGE_STEPS_MAX: Final = 1 << 16
 """Steps for comparing the keys of one change with a pattern: 0.2 s at worst. Above it, the watch ends."""

@@ -60,7 +60,7 @@ class Interests(EffectReceiver, NoticeReceiver):
     def on_notice(self, sender: NodeId, data: bytes) -> None:
         """Take the interests of a follower."""
         if len(data) != _KINDS.size:
-            raise ValueError("it has no kinds of effects")
+            raise ValueError(f"it has {len(data)} bytes instead of {_KINDS.size}")
         [kinds] = _KINDS.unpack(data)
         self._repeated[sender] = self._repeated.get(sender, 0) | kinds
         self._followers[sender] = self._followers.get(sender, 0) | kinds

@@ -14,8 +14,8 @@ from respraft.commands.glob import PATTERN_BYTES_MAX, PatternMatcher
 from respraft.resp.errors import ReplyError
 
 CHANNEL_BYTES_MAX: Final = 4096
-"""A channel with a longer name matches only short patterns with one star. Otherwise one message could keep
-all nodes busy."""
+"""A longer channel matches only patterns without special characters, or with one star and at most this many
+other bytes. Otherwise one message could keep all nodes busy."""
 
 STEPS_MAX: Final = 20_000
 """Steps that all patterns of a node may take for each byte of a channel. If all of them must be compared, a
@@ -29,7 +29,7 @@ COMPILED_BYTES: Final = 256
 """What a compiled pattern counts besides its length."""
 
 STEP_BYTES: Final = 24
-"""What a compiled pattern counts for each step that it takes for a byte of a channel. So all compiled
+"""A compiled pattern counts as this many more bytes for each of its `steps_per_byte`. So all compiled
 patterns together take 50 ms at worst for the longest channel."""
 
 COMPARISONS_A_STEP: Final = 128

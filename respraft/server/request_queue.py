@@ -46,8 +46,8 @@ COPIED_BYTES_A_STEP: Final = 1024
 INPUT_BYTES_MAX: Final = 64 << 10
 """If more unparsed bytes of a client wait, its socket is not read."""
 BEHIND_WAIT_BYTES_MAX: Final = 4 << 20
-"""The limit for a client that waits for a key. A node notices that a client has gone only when it has read
-everything. Until then, it would give the next element to this client."""
+"""Replaces `INPUT_BYTES_MAX` and `QUEUED_BYTES_MAX` while a command such as BLPOP or WAIT waits. The node
+sees a disconnect only after reading all input. Until then, a closed connection could get an element."""
 QUEUED_BYTES_MAX: Final = 1 << 20
 """If the parsed requests of a client are larger than this, its socket is not read."""
 COMMAND_OVERHEAD_BYTES: Final = 200

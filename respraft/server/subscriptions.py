@@ -147,7 +147,7 @@ class Subscriptions(EffectReceiver):
         )
         self._compared: Final = Patterns()  # The names in `patterns`.
         self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
-        self._deliveries = 0  # Of messages to subscribers to patterns, so far.
+        self._deliveries = 0  # Work for sending messages for patterns so far. See `_steps`.
         self._late: deque[tuple[bytes, bytes]] = deque()
         self._late_bytes = 0
         self._effects = effects

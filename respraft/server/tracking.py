@@ -4,7 +4,8 @@ In the default mode the server remembers which keys a client has read. It tells 
 key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes.
 
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
-A client gets both in one write, so its cache is right when it has the reply.
+Without REDIRECT, a client gets the replies and the invalidations of a turn together. So it never uses an old
+value after its own write.
 """
 
 from collections import Counter, OrderedDict, deque
@@ -136,7 +137,7 @@ class TrackingTable(EffectReceiver):
         self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
         self._keys_bytes = 0
         self._readers_total = 0
-        self._to_forget = 0  # Most keys that the next `_forget_oldest` forgets. 0: it is not going to run.
+        self._to_forget = 0  # Limit for the next `_forget_oldest`. 0: no call is scheduled.
         self._by_prefix: dict[bytes, dict[Client, None]] = {}  # Of broadcast mode.
         self._lengths: Counter[int] = Counter()  # How many of these prefixes have each length.
         self._prefixes_total = 0  # Of all clients together.
@@ -291,7 +292,7 @@ class TrackingTable(EffectReceiver):
         return len(self._by_key) > self._keys_max > 0 or size > TABLE_BYTES_MAX
 
     def _forget_later(self, added: int) -> None:
-        """Forget keys above the limits after the replies of this turn, which may have their values."""
+        """If the table is too large, forget keys after this turn. An invalidation must follow the value."""
         if self._to_forget:
             self._to_forget += added
         elif self._is_too_large:
@@ -387,7 +388,7 @@ class TrackingTable(EffectReceiver):
             if client.protocol == RESP3:
                 client.push(encode(Push([b"tracking-redir-broken", tracking.redirect]), RESP3))
         elif receiver.protocol == RESP3 or (receiver is not client and self._subscribes(receiver)):
-            # Other connections with RESP2 would take the message for a reply.
+            # A connection with RESP2 and without subscriptions would read the message as a reply.
             protocol = receiver.protocol
             data = encoded.get(protocol) if encoded is not None else None
             if data is None:

@@ -51,7 +51,7 @@ KEYS_MAX: Final = 10_000
 """Keys that one client can wait for."""
 
 OPTIONS_MAX: Final = 100
-"""Words of a waiting command, besides two for each key. The command is copied for each key."""
+"""Maximum number of words in a waiting command, besides two for each key. Each try copies these words."""
 
 KEYS_BYTES_MAX: Final = 256 << 20
 """Memory for the commands of all waiting clients of a node."""

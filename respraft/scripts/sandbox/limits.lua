@@ -20,7 +20,7 @@ local stopped = false
 local price = 1 -- What an instruction costs.
 local long_strings = 0
 local call_units, earning_calls_max = core.call_units, core.earning_calls_max
-local earning_calls = 0 -- That are left.
+local earning_calls = 0 -- How many more calls raise the limit in this run.
 
 local OWN_PRICE = 1 / 6 -- The slowest instructions of scripts take much longer than those of the sandbox.
 

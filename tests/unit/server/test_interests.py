@@ -72,5 +72,5 @@ def test_an_interest_lasts_as_long_as_clients_wait(kinds: int) -> None:
 
 
 def test_a_notice_that_makes_no_sense_is_refused() -> None:
-    with pytest.raises(ValueError, match="no kinds of effects"):
+    with pytest.raises(ValueError, match="1 bytes instead of 4"):
         Nodes().leader.on_notice(2, b"x")
