@@ -42,10 +42,12 @@ local function charge(units)
   if spent > work_max or stopped then stop("work") end
 end
 
+local EARNING_UNITS = 16 -- The instructions of `charge_call` do not count.
+
 -- Charge for calling a command. The call raises the limit, so that a script can work on many jobs of a queue.
 function core.charge_call(units)
   if earning_calls > 0 then earning_calls, work_max = earning_calls - 1, work_max + call_units end
-  charge(units)
+  charge(units - EARNING_UNITS)
 end
 
 -- Begin a run, which may spend so many units. The count of instructions begins anew, too. `seed` is the same

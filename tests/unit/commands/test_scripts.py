@@ -10,9 +10,10 @@ from respraft.commands.limits import REPLIES_LEVEL, WORK_LEVEL
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import DEFAULT_LIMITS, Limits, too_much_work
+from respraft.scripts.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.test_transactions import NOON, Session
+from tests.unit.scripts.host import run
 
 FOREVER = "redis.call('set', KEYS[1], 'half') while true do end"
 
@@ -52,6 +53,17 @@ def test_a_script_may_do_more_work_if_it_calls_many_commands(session: Session, l
     session.machine.use_level(level)
     reply = session.run("EVAL", "for i = 1, 15000 do redis.call('set', i, i) end return 1", 0)
     assert reply == (too_much_work() if level < WORK_LEVEL else 1)
+
+
+def test_a_transaction_can_run_as_many_scripts_as_in_release_0_1_0() -> None:
+    """BullMQ adds a flow of jobs with one script for each job."""
+    work_left = []
+    for level in (1, WORK_LEVEL):
+        interpreter = Interpreter()
+        interpreter.like_0_1_0 = level < WORK_LEVEL
+        assert run(interpreter, "for i = 1, 1000 do redis.pcall('get', 'k') end return 1") == 1
+        work_left.append(interpreter.work_left)
+    assert work_left[1] >= work_left[0]
 
 
 def test_a_script_that_calls_commands_for_ever_is_stopped(session: Session) -> None:
