@@ -8,6 +8,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.scripts.shebang import body_of, script_flags
 from respraft.scripts.state import (
+    CALL_UNITS,
     EARNING_CALLS_MAX,
     LIST_AT,
     SIMPLE,
@@ -20,10 +21,6 @@ from respraft.scripts.values import to_error, to_integer, to_reply
 
 WORK_MAX: Final = 1_000_000
 """Units that one script may spend: 0.2 s at worst. A unit is an instruction of Lua."""
-
-CALL_UNITS: Final = 150
-"""Each call of a command adds so many units to this limit. Most of them pay for the sandbox's own
-instructions, which take little time."""
 
 COMMAND_WORK_MAX: Final = 5 * WORK_MAX
 """When the scripts of a command have spent more than this, no other begins. A transaction can run many: a job
@@ -68,7 +65,6 @@ class Limits:
     work: int = WORK_MAX
     memory_bytes: int = MEMORY_BYTES_MAX
     first_try_bytes: int = FIRST_TRY_BYTES_MAX
-    call_units: int = CALL_UNITS
 
 
 DEFAULT_LIMITS: Final = Limits()
@@ -98,7 +94,7 @@ class Interpreter:
         """Nodes with release 0.1.0 may run the same scripts. They must end the same way on all nodes."""
         self._scripts: dict[bytes, Script] = {}
         self._libraries: dict[bytes, Any] = {}
-        self._state = State(self._limits.first_try_bytes, self._limits.call_units)
+        self._state = State(self._limits.first_try_bytes)
         self._fresh: State | None = None
         """The new state that runs a script again, because it needs more memory."""
         self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
@@ -181,7 +177,7 @@ class Interpreter:
     @property
     def _most_work(self) -> int:
         """Units that are charged for a run that has reached a limit."""
-        return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * self._limits.call_units)
+        return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * CALL_UNITS)
 
     def _execute(
         self,
@@ -223,7 +219,7 @@ class Interpreter:
     ) -> tuple[Any, ...]:
         """Take back what was done, and return the result in a new state."""
         host.undo()
-        state = self._fresh = State(self._limits.memory_bytes, self._limits.call_units)
+        state = self._fresh = State(self._limits.memory_bytes)
         state.be_like_0_1_0(self.like_0_1_0)
         try:
             compiled = state.compile(code, _NAMES[called is not None], library=called is not None)
@@ -265,7 +261,7 @@ class Interpreter:
         """Take a new Lua state."""
         self._scripts, self._libraries = {}, {}
         self._state.close()
-        self._state = State(self._limits.first_try_bytes, self._limits.call_units)
+        self._state = State(self._limits.first_try_bytes)
         self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
 
 

@@ -47,8 +47,12 @@ HOOK_PERIOD: Final = 250
 BYTES_PER_UNIT: Final = 256
 """So many bytes that are made or compared cost as much as one instruction."""
 
+CALL_UNITS: Final = 150
+"""Each call of a command adds this many units to the limit for the work of a script. Most of them pay for the
+sandbox's own instructions, which take little time."""
+
 EARNING_CALLS_MAX: Final = 16_000
-"""Maximum number of calls that raise the limit for the work of a script."""
+"""Maximum number of calls that raise the limit."""
 
 ROOM_BYTES: Final = 64 << 10
 """Lua keeps this much memory free while Python gives it a value."""
@@ -101,12 +105,11 @@ class OutOfMemoryLate(OutOfMemory):
 class State:
     """A Lua state that runs scripts, one after the other. `close` it at the end."""
 
-    def __init__(self, bytes_max: int, call_units: int) -> None:
+    def __init__(self, bytes_max: int) -> None:
         """Make a new state.
 
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
-            call_units: Each call of a command raises the limit for work by so much.
         """
         self._like_0_1_0 = False
         self._host: Host | None = None
@@ -127,14 +130,14 @@ class State:
             max_memory=0,
         )
         self._memory_used: Any = self._runtime.get_memory_used
-        self._core: Any = self._install(call_units)
+        self._core: Any = self._install()
         self._run: Any = self._core[b"run"]
         self._end_run: Any = self._core[b"end_run"]
         self.collect()
         self._runtime.set_max_memory(bytes_max)
         self._bytes_max: int = self._runtime.get_max_memory(total=True) - ROOM_BYTES
 
-    def _install(self, call_units: int) -> Any:
+    def _install(self) -> Any:
         runtime = self._runtime
         host = {
             b"call": self._call,
@@ -151,7 +154,7 @@ class State:
             {
                 b"period": HOOK_PERIOD,
                 b"bytes_per_unit": BYTES_PER_UNIT,
-                b"call_units": call_units,
+                b"call_units": CALL_UNITS,
                 b"earning_calls_max": EARNING_CALLS_MAX,
                 b"source": CHUNK_NAME,
                 b"host": runtime.table_from(host),
