@@ -7,8 +7,8 @@ when a client sends something. So no command is answered before the effects of e
 delivers many effects in portions, so that the node can do other work in between.
 
 After a start, the node applies some log entries again. An earlier process may have delivered their effects.
-They are delivered again, because a client may wait for one of them. Subscribers do not get them
-(`first_new_revision`).
+They are delivered again, because a client may wait for one of them. Subscribers do not get these old
+effects (`first_new_revision`).
 """
 
 import logging
