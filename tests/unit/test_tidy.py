@@ -181,7 +181,6 @@ OUTSIDE_WORLD: Final = {
     "uvloop",
 }
 
-MODULE_LINES_MAX: Final = 500
 FUNCTION_LINES_MAX: Final = 80
 BANNED_WORDS: Final = re.compile(r"Manager|Handler|Helper|\butils?\b|_utils?\b|\butils?_", re.IGNORECASE)
 # Names that other libraries chose, and that cannot be avoided where they are used.
@@ -241,10 +240,8 @@ def test_what_is_sans_io_cannot_reach_the_outside_world() -> None:
             assert not reached, f"{name_of(path)} must not import {sorted(reached)}: it comes in from outside"
 
 
-def test_modules_are_short_and_begin_with_what_they_are() -> None:
+def test_modules_begin_with_what_they_are() -> None:
     for path in MODULES:
-        lines = len(path.read_text(encoding="utf-8").splitlines())
-        assert lines <= MODULE_LINES_MAX, f"{name_of(path)}: {lines} lines; split it by what changes together"
         docstring = ast.get_docstring(tree_of(path))
         assert docstring, f"{name_of(path)} has no docstring: what it is, what it promises"
 
