@@ -18,11 +18,11 @@ from respraft.raft.message import NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.payload import level_payload
 
-FEATURE_LEVEL: Final = 2
-"""The level that this release supports. Release 0.1.0 has level 1. Increase it in a release that adds a
-command with a higher `level`, or writes something to the log, the state or its peers that the previous
-release does not know. Increase it also in a release that writes other rows for the same data, because nodes
-compare their rows (`server/comparing.py`)."""
+FEATURE_LEVEL: Final = 3
+"""The level that this release supports. Release 0.1.0 has level 1, and 0.2.0 has level 2. Increase it in a
+release that adds a command with a higher `level`, or writes something to the log, the state or its peers that
+the previous release does not know. Increase it also in a release that writes other rows for the same data,
+because nodes compare their rows (`server/comparing.py`)."""
 
 
 class UnsupportedLevel(Exception):

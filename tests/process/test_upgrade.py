@@ -57,7 +57,7 @@ def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, ke
 
 
 def run_much(cluster: Cluster, key: str) -> None:
-    """Run a transaction that only old releases allow, on each node."""
+    """Run a transaction that only release 0.1.0 allows, on each node."""
     for node_id in cluster.nodes:
         with cluster.client(node_id) as client, client.pipeline() as transaction:
             transaction.set(f"{key}:{node_id}", "done")
@@ -79,7 +79,8 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     # The way back is open until the last node has the new release, because the feature level rises then.
     kept = cluster.leader()
     replace_code(cluster, REPOSITORY, clients, kept=kept)
-    run_much(cluster, "mixed")
+    if release == "0.1.0":
+        run_much(cluster, "mixed")
     replace_code(cluster, old, clients, kept=kept)
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
