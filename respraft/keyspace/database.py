@@ -3,6 +3,9 @@
 `put` and `set_strings` are the only ways to change a record. Both keep the counts and the expiry index
 exact, and delete the rows of a large value that is replaced.
 
+A database owns its maps. It has at most one open map for a prefix, and the map of a collection leaves memory
+through `_close_collection` alone: when it is evicted, deleted or cleared, and when its creation is undone.
+
 Keys are user keys here; the store's form of them is the business of `record.py`.
 """
 
@@ -73,6 +76,19 @@ class _Counts:
         database.first_entry, database.first_deadline = self._first
 
 
+class _Created:
+    """A new collection."""
+
+    __slots__ = ("_database", "_number")
+
+    def __init__(self, database: "Database", number: int) -> None:
+        self._database = database
+        self._number = number
+
+    def undo(self) -> None:
+        self._database.undo_create(self._number)
+
+
 class _Dropped:
     """A map of a deleted collection."""
 
@@ -84,7 +100,7 @@ class _Dropped:
         self._rows = rows
 
     def undo(self) -> None:
-        self._database.reopen(self._prefix, self._rows)
+        self._database.undo_drop(self._prefix, self._rows)
 
 
 class _Cleared:
@@ -96,14 +112,15 @@ class _Cleared:
         self._database = database
         self._counts = _Counts(database)
         self._maps = database.records, database.deadlines, database.values
-        self._collections = database.collections, database.dropped, database.clears
+        self._collections = dict(database.collections), database.dropped, database.clears
 
     def undo(self) -> None:
         database = self._database
-        database.forget_maps()
+        database.close_maps()
         database.records, database.deadlines, database.values = self._maps
         database.collections, database.dropped, database.clears = self._collections
-        database.remember_maps()
+        for rows in database.maps():
+            rows.open()
         self._counts.undo()
 
 
@@ -125,7 +142,6 @@ class Database:
         "expiring",
         "first_deadline",
         "first_entry",
-        "has_references",
         "number",
         "on_put",
         "records",
@@ -172,10 +188,6 @@ class Database:
         """True: the next write to the store deletes the rows of all collections that it has now."""
         self.clearing: StoreWrite | None = None
         """The last write that did so. Scripts use the numbers of their deleted collections again."""
-        self.has_references = any(
-            next(self._rows(kind).keys(), None) is not None for kind in (VALUES, ELEMENTS)
-        )
-        """False: no record has a reference, so nobody need look for them."""
         self.on_put: Callable[[Database, bytes, bytes | None, bytes | None], None] | None = None
         """Called with key, old record and new record when `put` changes a record."""
         self._stored_counts = decode_counts(store.get(count_key(number)))
@@ -248,15 +260,17 @@ class Database:
         """
         mark = len(self._journal)
         records = encode_strings(revisions, values, deadlines)
-        if max(map(len, values)) > INLINE_BYTES_MAX:
+        has_large = max(map(len, values)) > INLINE_BYTES_MAX
+        if has_large:
             self._move_large_values(records, values, deadlines, revisions)
         self._tally.written_bytes += sum(map(len, records))
         rows = dict(zip(keys, records, strict=True))  # If a key comes twice, the last command wins.
-        if self.has_references and len(rows) < len(keys):
+        if has_large and len(rows) < len(keys):
             self._drop_overwritten(keys, records, rows)
         before = self.records.replace_many(rows)
-        self.count += before.count(None)
-        if self.first_deadline != NEVER or self.has_references:
+        replaced = list(filter(None, before))
+        self.count += len(before) - len(replaced)
+        if replaced and max(replaced)[0] & _SPECIAL:  # These are the highest bits of a record.
             self._forget_replaced(rows, before)
         if deadlines is not None:
             self._add_deadlines(rows)
@@ -304,7 +318,6 @@ class Database:
 
     def create_value(self, value: bytes) -> bytes:
         """Store a large string in a row of its own; return the reference to it."""
-        self.has_references = True
         reference = refer(VALUES, self._next_number())
         self.values.put(reference[1:], value, new=True)
         self._tally.written_bytes += len(value)
@@ -316,11 +329,16 @@ class Database:
 
     def create(self) -> int:
         """Return the number of a new collection, which has no rows yet."""
-        self.has_references = True
         number = self._next_number()
         for kind in (ELEMENTS, ORDERS):
             self._open_collection(prefix_of(kind, self.number, number), empty=True)
+        self._journal.append(_Created(self, number))
         return number
+
+    def undo_create(self, number: int) -> None:
+        """Undo `create`."""
+        for kind in (ELEMENTS, ORDERS):
+            self._close_collection(prefix_of(kind, self.number, number))
 
     def rows(self, collection: int) -> Rows:
         """Return the rows of a collection."""
@@ -338,54 +356,48 @@ class Database:
             return
         for kind in (ELEMENTS, ORDERS):
             prefix = kind + bytes((self.number,)) + reference[1:]
-            rows = self.collections.pop(prefix, None)
-            if rows is not None:
-                self._tally.changed.pop(rows, None)
-                self._tally.reading.pop(rows, None)
-            self.dropped[prefix] = None
-            self._journal.append(_Dropped(self, prefix, rows))
+            if prefix not in self.dropped:
+                self.dropped[prefix] = None
+                self._journal.append(_Dropped(self, prefix, self._close_collection(prefix)))
 
-    def reopen(self, prefix: bytes, rows: Rows | None) -> None:
+    def undo_drop(self, prefix: bytes, rows: Rows | None) -> None:
         """Undo `drop` for one map."""
         del self.dropped[prefix]
+        self._close_collection(prefix)
         if rows is not None:
             self.collections[prefix] = rows
-            self._tally.reading[rows] = None
-            if rows.changed:
-                self._tally.changed[rows] = None
+            rows.open()
 
-    def close(self, rows: Rows) -> None:
-        """Drop the map of a collection from memory, as the store has all of it."""
-        if self.collections.pop(rows.prefix, None) is not None:
-            self._tally.read_bytes -= MAP_BYTES
+    def evict(self, rows: Rows) -> None:
+        """Drop a map from memory if it is that of a collection. The store has all of it."""
+        assert rows.idle, "an evicted map would lose its changes"
+        if self.collections.get(rows.prefix) is rows:
+            self._close_collection(rows.prefix)
 
     # The whole database.
 
     def clear(self) -> None:
         """Delete everything, in one step however much it is."""
         self._journal.append(_Cleared(self))
-        self.forget_maps()
+        self.close_maps()
         self.records = self._rows(RECORDS, clears=True)
         self.deadlines = self._rows(EXPIRY, clears=True)
         self.values = self._rows(VALUES, clears=True)
-        self.collections = {}
         self.dropped = {}
         self.clears = True
         self.count = self.expiring = 0
         self._begin_index_at(None)
 
-    def forget_maps(self) -> None:
-        """Take all maps out of the tally, as others come in their place."""
-        for rows in self._maps():
-            self._tally.changed.pop(rows, None)
-            self._tally.reading.pop(rows, None)
+    def maps(self) -> list[Rows]:
+        """Return all open maps."""
+        return [self.records, self.deadlines, self.values, *self.collections.values()]
 
-    def remember_maps(self) -> None:
-        """Undo `forget_maps`."""
-        for rows in self._maps():
-            self._tally.reading[rows] = None
-            if rows.changed:
-                self._tally.changed[rows] = None
+    def close_maps(self) -> None:
+        """Close all maps, as others come in their place."""
+        for rows in (self.records, self.deadlines, self.values):
+            rows.close()
+        for prefix in list(self.collections):
+            self._close_collection(prefix)
 
     def changed_counts(self) -> dict[bytes, bytes | None]:
         """Return the row with the counts if it must be written."""
@@ -394,9 +406,6 @@ class Database:
             return {}
         self._stored_counts = counts
         return {count_key(self.number): encode_counts(*counts)}
-
-    def _maps(self) -> list[Rows]:
-        return [self.records, self.deadlines, self.values, *self.collections.values()]
 
     def _rows(self, kind: bytes, *, clears: bool = False) -> Rows:
         return Rows(
@@ -414,10 +423,16 @@ class Database:
         return self.collections.get(prefix) or self._open_collection(prefix, empty=empty)
 
     def _open_collection(self, prefix: bytes, *, empty: bool) -> Rows:
-        rows = Rows(self._store, prefix, self._tally, self._journal, empty=empty)
+        assert prefix not in self.collections, "a prefix has one open map"
+        rows = Rows(self._store, prefix, self._tally, self._journal, empty=empty, own_bytes=MAP_BYTES)
         self.collections[prefix] = rows
-        self._tally.reading[rows] = None
-        self._tally.read_bytes += MAP_BYTES
+        return rows
+
+    def _close_collection(self, prefix: bytes) -> Rows | None:
+        """Close the map of a prefix, if one is open, and return it."""
+        rows = self.collections.pop(prefix, None)
+        if rows is not None:
+            rows.close()
         return rows
 
     def _replace_deadline(self, key: bytes, old: bytes | None, record: bytes | None) -> None:
@@ -442,7 +457,6 @@ class Database:
         self, records: list[bytes], values: list[bytes], deadlines: list[int] | None, revisions: Sequence[int]
     ) -> None:
         """Put large values into rows of their own, and references into their records."""
-        self.has_references = True
         numbers: list[bytes] = []
         large: list[bytes] = []
         for place, value in enumerate(values):

@@ -119,7 +119,7 @@ class Keyspace:
         self.shortages = Texts(self._by_number[SHORTAGES])
         """Nodes whose disk is nearly full, by their id."""
         self._uncommitted = False
-        self._written: list[Rows] = []  # Maps that may still have changes which the store has.
+        self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._due = False  # What has gathered should go to the store as soon as the store is free.
         self._full = False  # Nothing more may gather before that.
@@ -210,6 +210,17 @@ class Keyspace:
         """Return about how much memory the rows take that were read from the store."""
         return self._tally.read_bytes
 
+    def check_tally(self) -> None:
+        """Assert that the tally agrees with a recount of all open maps. For tests: it looks at each row."""
+        tally = self._tally
+        maps = {rows for database in self._by_number for rows in database.maps()}
+        collections = {rows for database in self._by_number for rows in database.collections.values()}
+        assert collections <= tally.reading.keys() <= maps, "exactly the open maps can be evicted"
+        assert {rows for rows in maps if rows.changed} <= tally.changed.keys(), "a change would be lost"
+        assert tally.changed.keys() <= maps, "a closed map would be written"
+        assert tally.read_bytes == sum([rows.weigh_read() for rows in maps]), "the read cache is miscounted"
+        assert tally.changed_bytes >= sum([rows.weigh() for rows in maps]), "changes are undercounted"
+
     @property
     def changed_bytes(self) -> int:
         """Return about how much memory the changes take that gather."""
@@ -253,7 +264,7 @@ class Keyspace:
             if not rows.forget(FORGOTTEN_AT_ONCE):
                 reading[rows] = None
             elif rows.idle:
-                self._by_number[rows.prefix[1]].close(rows)
+                self._by_number[rows.prefix[1]].evict(rows)
                 turns -= 1
             else:
                 reading[rows] = None
@@ -285,7 +296,7 @@ class Keyspace:
         done = [changes for rows in self._written for changes in rows.drop_written()]
         changed = list(self._tally.changed)
         parts = [(rows.prefix, rows.hand_over(write)) for rows in changed]
-        self._written = [rows for rows in self._written if not rows.idle] + changed
+        self._written = {rows: None for rows in [*self._written, *changed] if rows.has_handed_over}
         size = self._tally.changed_bytes
         self._tally.changed.clear()
         self._tally.changed_bytes = 0

@@ -67,13 +67,13 @@ class Tally:
 
     def __init__(self) -> None:
         self.changed: dict[Rows, None] = {}
-        """Maps with changes since the last hand-over."""
+        """Open maps with changes since the last hand-over."""
         self.changed_bytes = 0
         """Memory of these changes, values included that were overwritten since."""
         self.reading: dict[Rows, None] = {}
-        """Maps with rows that were read from the store, and open collections. The oldest comes first."""
+        """Open maps that may have memory to give back, all collections among them. The oldest comes first."""
         self.read_bytes = 0
-        """About what these rows and maps take."""
+        """The sum of `weigh_read` of all open maps."""
         self.written_bytes = 0
         """See `Keyspace.written_bytes`."""
 
@@ -81,7 +81,18 @@ class Tally:
 class Rows:
     """See the module's docstring. Keys are those of the store without the map's prefix."""
 
-    __slots__ = ("_below", "_journal", "_placed", "_read", "_recent", "_store", "_tally", "prefix")
+    __slots__ = (
+        "_below",
+        "_journal",
+        "_open",
+        "_own_bytes",
+        "_placed",
+        "_read",
+        "_recent",
+        "_store",
+        "_tally",
+        "prefix",
+    )
 
     def __init__(
         self,
@@ -93,6 +104,7 @@ class Rows:
         placed: bool = False,
         empty: bool = False,
         clears: bool = False,
+        own_bytes: int = 0,
     ) -> None:
         """Open the map of a prefix.
 
@@ -105,6 +117,7 @@ class Rows:
                 keys that it yields, have the place in front.
             empty: True: the store has no row of this prefix that counts, and need not be asked.
             clears: True: the store has such rows, and must delete them.
+            own_bytes: What the map counts for without any row. Only maps that can be evicted count.
         """
         self.prefix: Final = prefix
         self._store = store
@@ -114,8 +127,33 @@ class Rows:
         self._recent = Changes(placed=placed, hides=empty, clears=clears)
         self._below: list[Changes] = []
         self._read: dict[bytes, bytes | None] = {}
-        if clears:
+        self._own_bytes = own_bytes
+        self._open = False
+        self.open()
+
+    def open(self) -> None:
+        """Enter the tally. A new map is open; this undoes `close`."""
+        assert not self._open, "a map enters the tally once"
+        self._open = True
+        tally = self._tally
+        tally.reading[self] = None
+        tally.read_bytes += self._own_bytes
+        if self.changed:
             tally.changed[self] = None
+
+    def close(self) -> None:
+        """Leave the tally, and give back all memory that it counts for reading. Only the map's owner calls
+        this.
+
+        Recent changes do not go to the store unless the map is opened again. A closed map caches nothing.
+        """
+        assert self._open, "a map leaves the tally once"
+        self._open = False
+        tally = self._tally
+        tally.reading.pop(self, None)
+        tally.changed.pop(self, None)
+        tally.read_bytes -= self.weigh_read()
+        self._read = {}
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row; None if there is no such row."""
@@ -262,6 +300,11 @@ class Rows:
         """Whether the store alone has everything, so that this object can be dropped and made again."""
         return not self.changed and all(changes.write.done for changes in self._below)
 
+    @property
+    def has_handed_over(self) -> bool:
+        """Whether it keeps changes that `drop_written` has not returned yet."""
+        return bool(self._below)
+
     def hand_over(self, write: StoreWrite) -> Changes:
         """Return the recent changes, which become a part of `write`, and begin anew.
 
@@ -287,10 +330,11 @@ class Rows:
 
     def weigh(self) -> int:
         """Return the memory of the recent changes."""
-        rows = self._recent.rows
-        return (
-            ROW_OVERHEAD_BYTES * len(rows) + sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
-        )
+        return _memory_of_all(self._recent.rows)
+
+    def weigh_read(self) -> int:
+        """Return the memory of the map itself, and of the rows that were read from the store."""
+        return self._own_bytes + _memory_of_all(self._read)
 
     def _change(self, key: bytes, value: bytes | None, *, new: bool) -> None:
         recent, tally = self._recent, self._tally
@@ -360,12 +404,16 @@ class Rows:
 
     def _keep_one(self, key: bytes, value: bytes | None) -> None:
         """Keep a row that the store has, or the knowledge that it has none. Nothing is kept of it yet."""
+        if not self._open:
+            return
         if not self._read:
             self._tally.reading[self] = None
         self._read[key] = value
         self._tally.read_bytes += _memory(key, value)
 
     def _keep(self, keys: list[bytes], values: list[bytes | None]) -> None:
+        if not self._open:
+            return
         if not self._read:
             self._tally.reading[self] = None
         kept = len(self._read)
@@ -444,6 +492,10 @@ def _filled(values: list[bytes | None], found: list[bytes | None]) -> list[bytes
         return found
     rest = iter(found)
     return [next(rest) if value is UNKNOWN else value for value in values]
+
+
+def _memory_of_all(rows: dict[bytes, bytes | None]) -> int:
+    return ROW_OVERHEAD_BYTES * len(rows) + sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
 
 
 def _memory(key: bytes, value: bytes | None) -> int:
