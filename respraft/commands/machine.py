@@ -17,9 +17,9 @@ from respraft.commands.functions import only_reads
 from respraft.commands.limits import WORK_LEVEL
 from respraft.commands.meter import Meter
 from respraft.commands.scripting import ScriptUsage
+from respraft.commands.stocks import Stocks
 from respraft.commands.users import Users
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
-from respraft.keyspace.record import type_of
 from respraft.resp.replies import Reply
 from respraft.storage.state_interface import StateStore
 
@@ -73,6 +73,7 @@ class KeyspaceMachine:
             store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
         )
         self._execution = Execution(self._keyspace, self._lookup, self._rng, self.meter)
+        self._stocks = Stocks(self._keyspace, self._rng)
         self._execution.want_effects(self._wanted_effects)
         self._execution.use_level(self._level)
         self._execution.receivers = self._receivers
@@ -184,10 +185,10 @@ class KeyspaceMachine:
         """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
         return self._execution.scripting.may_only_read(args)
 
-    def type_of(self, database: int, key: bytes) -> int:
-        """Return the type of a key (`keyspace/record.py`); 0 if there is no such key."""
-        record = self._keyspace.databases[database].get(key)
-        return 0 if record is None else type_of(record)
+    def stocks(self, log_time_ms: int) -> Stocks:
+        """Return what tells, by reading, whether blocked clients would find something."""
+        self._stocks.begin(log_time_ms)
+        return self._stocks
 
     @property
     def users(self) -> Users:

@@ -1,5 +1,6 @@
 """XREAD and XREADGROUP: new entries of several streams."""
 
+from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -7,7 +8,7 @@ from respraft.commands.charges import GROUP_ELEMENTS, PENDING_ELEMENTS, spend_mo
 from respraft.commands.context import Context
 from respraft.commands.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.commands.effects import STREAM_EVENT
-from respraft.commands.numbers import parse_int64
+from respraft.commands.numbers import INT64_MAX, parse_int64
 from respraft.commands.stream_ids import format_id, next_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.commands.waits import Waits
@@ -51,30 +52,43 @@ def read_keys(args: Args) -> list[bytes]:
 _OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 
 
-def _only(args: Args, place: int, count: int) -> Args:
-    """Return XREAD or XREADGROUP for one of its keys."""
-    return [*args[: -2 * count], args[place - 2 * count], args[place - count]]
+def _for_keys(args: Args, places: Sequence[int], count: int) -> Args:
+    """Return XREAD or XREADGROUP for some of its keys."""
+    keys = [args[place - 2 * count] for place in places]
+    return [*args[: -2 * count], *keys, *[args[place - count] for place in places]]
 
 
-def _probe(args: Args, place: int, count: int) -> Args:
-    """Return XREAD with COUNT 1 for one key of the command."""
-    return [b"XREAD", b"COUNT", b"1", b"STREAMS", args[place - 2 * count], args[place - count]]
+def _id_after(args: Args, place: int, count: int) -> bytes:
+    """Return the id that XREAD has for a key. Its first try has replaced `$` and `+`."""
+    return parse_id(args[place - count])
 
 
 def _block_timeout(args: Args) -> float | None:
     """Return how long XREAD or XREADGROUP waits, in milliseconds; None without BLOCK."""
+    timeout_ms = None
     at = 1
     while at < len(args) - 1 and (option := args[at].upper()) in _OPTION_WORDS:
         if option == b"BLOCK":
-            return _parse_block(args[at + 1])
+            timeout_ms = _parse_block(args[at + 1])
         at += _OPTION_WORDS[option]
-    return None
+    return timeout_ms
+
+
+def _read_count(args: Args) -> int:
+    """Return how many entries XREAD wants of a stream."""
+    return _parse_options(args, in_group=False).most or INT64_MAX
+
+
+def _delivered_count(args: Args) -> int:
+    """Return how many new entries XREADGROUP takes from a stream; 0 if it asks for pending entries."""
+    options = _parse_options(args, in_group=True)
+    only_new = all(text == b">" or parse_id(text) == _NEW for text in options.ids)
+    return (options.most or INT64_MAX) if only_new else 0
 
 
 def _group_of(args: Args) -> bytes:
     """Return the group of XREADGROUP."""
-    words = [word.upper() for word in args]
-    return args[words.index(b"GROUP") + 1] if b"GROUP" in words[:-1] else b""
+    return _parse_options(args, in_group=True).group
 
 
 @command(
@@ -82,7 +96,7 @@ def _group_of(args: Args) -> bytes:
     arity=-4,
     flags=READONLY | BLOCKING | MOVABLE_KEYS,
     more_keys=read_keys,
-    waits=Waits(_block_timeout, STREAM, _only, probe=_probe),
+    waits=Waits(_block_timeout, STREAM, _read_count, _for_keys, after=_id_after),
     work=10,
 )
 def xread(ctx: Context, args: Args) -> PairMap | NullArray:
@@ -121,7 +135,7 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
     arity=-7,
     flags=WRITE | BLOCKING | MOVABLE_KEYS,
     more_keys=read_keys,
-    waits=Waits(_block_timeout, STREAM, _only, _group_of, in_group=True),
+    waits=Waits(_block_timeout, STREAM, _delivered_count, _for_keys, group=_group_of),
     work=12,
 )
 def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:

@@ -1,19 +1,23 @@
 """How commands like BLPOP and XREAD wait for their keys."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from math import isnan, nan
 from typing import Final, TypeAlias
 
+from respraft.commands.arguments import parse_pop_options
 from respraft.commands.numbers import INT64_MAX, parse_double
-from respraft.keyspace.record import STREAM
-from respraft.resp.errors import ReplyError
+from respraft.keyspace.record import LIST, STREAM
+from respraft.resp.errors import ReplyError, syntax_error
 
 PLAIN_DIGITS: Final = 9
 """A timeout of so many digits at most is a whole number of seconds, and needs no further check."""
 
-ForOneKey: TypeAlias = Callable[[list[bytes], int, int], list[bytes]]
-"""Takes a command, the position of a key among its keys, and the number of its keys. Returns a command."""
+ForKeys: TypeAlias = Callable[[list[bytes], Sequence[int], int], list[bytes]]
+"""Takes a command, positions among its keys, and the number of its keys. Returns a command."""
+
+_SIDES: Final = (b"LEFT", b"RIGHT")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,16 +32,17 @@ class Waits:
     """Returns the time in ms. 0: for ever. None: the command does not wait. May raise ReplyError."""
     type: int
     """The type of the keys. Keys of other types do not concern the client."""
-    only: ForOneKey | None = None
-    """Returns the command for one of its keys: a client gets what is in the key that has changed. None: the
-    command waits only for its first key, as BLMOVE does."""
-    queue: Callable[[list[bytes]], bytes] | None = None
-    """Returns the name of the queue for each key. Clients of different queues do not take elements from each
-    other. None: there is only one."""
-    in_group: bool = False
-    """The wait ends with an error when a key or its consumer group is deleted."""
-    probe: ForOneKey | None = None
-    """For a command that only reads: returns a cheaper command that finds something whenever `only` does."""
+    takes: Callable[[list[bytes]], int]
+    """Returns how many elements a call takes from a key at most. 0: it has a reply whatever its keys hold.
+    Raises ReplyError for invalid arguments."""
+    for_keys: ForKeys | None = None
+    """Returns the command for these of its keys, in this order. None: the command waits only for its first
+    key, as BLMOVE does."""
+    group: Callable[[list[bytes]], bytes] | None = None
+    """Returns the consumer group. The wait ends with an error when a key or its group is deleted."""
+    after: Callable[[list[bytes], int, int], bytes] | None = None
+    """For a command that only reads a stream: takes the command, the position of a key and the number of
+    keys. Returns the id after which it wants entries."""
 
     def may_wait(self, args: list[bytes]) -> bool:
         """Tell whether a call may have to wait. Also true for an invalid timeout, which is refused later."""
@@ -66,15 +71,35 @@ def parse_timeout(text: bytes) -> float:
 
 def waits_for(kind: int, position: int) -> Waits:
     """Describe a command that waits for elements of a type, with the timeout at a position."""
-    only = {-1: _only_key, 1: _only_key_of_several}.get(position)
-    return Waits(lambda args: parse_timeout(args[position]), kind, only)
+
+    def timeout(args: list[bytes]) -> float:
+        return parse_timeout(args[position])
+
+    if position == -1:
+        return Waits(timeout, kind, lambda _args: 1, _pop_for_keys)
+    if position == 1:
+        sides = _SIDES if kind == LIST else (b"MIN", b"MAX")
+        return Waits(timeout, kind, partial(_count_of, sides), _counted_pop_for_keys)
+    return Waits(timeout, kind, _moved)
 
 
-def _only_key(args: list[bytes], place: int, _count: int) -> list[bytes]:
-    """Return BLPOP key [key ...] timeout for one key. A try does not wait, so it needs no timeout."""
-    return [args[0], args[1 + place], b"0"]
+def _count_of(sides: tuple[bytes, bytes], args: list[bytes]) -> int:
+    """Return the COUNT of BLMPOP or BZMPOP."""
+    return parse_pop_options(args[1:], sides)[2]
 
 
-def _only_key_of_several(args: list[bytes], place: int, count: int) -> list[bytes]:
-    """Return BLMPOP timeout numkeys key [key ...] LEFT for one key."""
-    return [*args[:2], b"1", args[3 + place], *args[3 + count :]]
+def _moved(args: list[bytes]) -> int:
+    """Return how many elements BLMOVE or BRPOPLPUSH takes."""
+    if any(word.upper() not in _SIDES for word in args[3:-1]):
+        raise syntax_error()
+    return 1
+
+
+def _pop_for_keys(args: list[bytes], places: Sequence[int], _count: int) -> list[bytes]:
+    """Return BLPOP key [key ...] timeout for some keys. A try does not wait, so it needs no timeout."""
+    return [args[0], *[args[1 + place] for place in places], b"0"]
+
+
+def _counted_pop_for_keys(args: list[bytes], places: Sequence[int], count: int) -> list[bytes]:
+    """Return BLMPOP timeout numkeys key [key ...] LEFT for some keys."""
+    return [*args[:2], b"%d" % len(places), *[args[3 + place] for place in places], *args[3 + count :]]

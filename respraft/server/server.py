@@ -21,6 +21,7 @@ from respraft.commands.definition import Definition
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.meter import Usage
 from respraft.commands.scripting import ScriptUsage
+from respraft.commands.stocks import Stocks
 from respraft.commands.table import CommandTable
 from respraft.config import Config
 from respraft.node.answering import give
@@ -270,20 +271,15 @@ class Server(Connections):
         except ReplyError as error:
             return error
 
-    def withdraw(self, client: Client) -> None:
-        """Drop the group of a client, unless it may have been executed."""
-        self.replica.withdraw(client)
+    def withdraw(self, client: Client) -> bool:
+        """Drop the group of a client, unless it may have been executed. Tell whether writes were dropped."""
         self.replica.client_gone(client)
+        return self.replica.withdraw(client)
 
-    def rehearse(self, commands: Iterable[tuple[int, Command]]) -> list[Reply]:
-        """Return what writes would reply if they ran now on this node's state."""
+    def stocks(self) -> Stocks:
+        """Return what the keys of this node hold for blocked clients."""
         assert self._keyspace is not None, "other machines have no commands that wait"
-        return self._keyspace.rehearse(commands, self.replica.log_time_ms)
-
-    def type_of(self, database: int, key: bytes) -> int:
-        """Return the type that a key has on this node; 0 if there is no such key."""
-        assert self._keyspace is not None, "other machines have no keys"
-        return self._keyspace.type_of(database, key)
+        return self._keyspace.stocks(self.replica.log_time_ms)
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return the error reply for refused commands."""

@@ -583,23 +583,6 @@ def test_a_crash_at_any_entry_and_the_replay_give_the_same_state(
     assert node.read(*lines) == undisturbed.read(*lines)
 
 
-def test_a_rehearsal_changes_nothing_that_a_later_flush_shows(store: StateStore) -> None:
-    machine = KeyspaceMachine(store, lookup=lookup)
-
-    def run(index: int, line: str) -> list[Reply]:
-        replies = machine.apply(index, NOON, [words(line)], [], ())
-        machine.commit({})
-        machine.flush()
-        return replies
-
-    machine.apply(1, NOON, [words("RPUSH queue 1")], [], ())
-    machine.commit({})
-    machine.rehearse([(0, words("BLPOP queue 0"))] * 2, NOON)
-    run(2, "SET other 1")
-    run(3, "SET other 2")
-    assert run(4, "RPUSH queue 2") == [2]
-
-
 def test_the_digest_tells_states_apart(node: Node) -> None:
     seen = {node.machine.digest()}
     for line in ("SET a 1", "SET a 2", "PEXPIRE a 1000", "SET b 2", "DEL b a"):

@@ -3,27 +3,30 @@
 import asyncio
 import random
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import cast
 
 import pytest
 
 from respraft.commands.access_rules import User
-from respraft.commands.limits import REHEARSAL_WORK_MAX
+from respraft.commands.stocks import Stocks
 from respraft.commands.table import lookup
 from respraft.commands.transactions import encode_transaction
+from respraft.node.answering import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Reply, is_nil
+from respraft.resp.replies import NULL_ARRAY, PairMap, is_nil
 from respraft.server.deferred import Deferred
 from respraft.server.effects import EffectQueue
 from respraft.server.refusals import refusal_error
 from respraft.server.waiter import KEY_BYTES
 from respraft.server.waiting import (
+    BARRIER_PAUSE_S,
     CHECK_S,
     KEYS_BYTES_MAX,
     KEYS_MAX,
+    PORTION_MAX,
     RETRY_S,
     SERVE_S_MAX,
     TRIES_MAX,
@@ -57,9 +60,14 @@ class Node:
         self.keyspace = Keyspace()
         self.loop = Loop()
         self.tries = 0
-        self.rehearsed = 0
-        self.rehearsal_s = 0.0
-        """How long it takes to rehearse a command."""
+        """Groups with commands."""
+        self.barriers = 0
+        """Groups without commands."""
+        self.looks = 0
+        self.look_s = 0.0
+        """How long it takes to look at the keys."""
+        self.behind: list[str] = []
+        """Acknowledged commands. This node applies them when it has to: before a log entry or a barrier."""
         self.refusal: Refusal | None = None
         """The answer to all groups."""
         self.stands_still = False
@@ -73,10 +81,10 @@ class Node:
             self.keyspace.machine.meter,
             keys_max=keys_max,
             keys_bytes_max=keys_bytes_max,
-            clock_s=lambda: self.rehearsed * self.rehearsal_s,
+            clock_s=lambda: self.looks * self.look_s,
         )
         self._clients = 0
-        self._withdrawn: list[Client] = []
+        self._submitted: list[Client] = []
 
     def wait(self, line: str, client: FakeClient | None = None) -> Deferred:
         """Send a command from a client: a new one, if none is given."""
@@ -86,6 +94,8 @@ class Node:
         assert definition is not None
         reply = self.room.wait(client or FakeClient(self._clients), 0, definition, args)
         self.finish()
+        if not self.stands_still:
+            self.sleep(BARRIER_PAUSE_S)
         return reply
 
     def push(self, *lines: str) -> None:
@@ -100,6 +110,21 @@ class Node:
         self.keyspace.apply_all([[word.encode() for word in shlex.split(line)] for line in lines])
         self.finish()
 
+    def sleep(self, seconds: float) -> None:
+        """Let time pass."""
+        self.loop.sleep(seconds)
+        self.finish()
+
+    def deliver_effects(self) -> None:
+        """Give the room the effects so far, although the event loop stands still."""
+        effects, self.keyspace.effects = self.keyspace.effects, []
+        self.room.on_effects(effects)
+
+    def go_on(self) -> None:
+        """Let the event loop make its passes again."""
+        self.stands_still = False
+        self.finish()
+
     def finish(self) -> None:
         """Make passes of the event loop until nothing is left to do."""
         while (self.keyspace.effects or self.loop.soon) and not self.stands_still:
@@ -111,35 +136,44 @@ class Node:
                 callback()
 
     def submit(self, group: CommandGroup) -> Refusal | None:
-        self.tries += 1
+        self.tries += group.count > 0
+        self.barriers += group.count == 0
 
         def execute() -> None:
-            if group.client in self._withdrawn:
+            if group.client not in self._submitted:
                 return
+            self._submitted.remove(group.client)
             if self.refusal is not None:
-                group.client.answer(Answer(group.client, group.count, (), self.refusal))
+                give([Answer(group.client, group.count, (), self.refusal)])
                 return
+            while self.behind:
+                self.keyspace.apply(self.behind.pop(0).encode().split())
             replies = [self.keyspace.apply(args) for args in group.writes]
             replies += [self.keyspace.run(args) for _, args in group.reads]
-            group.client.answer(Answer(group.client, len(replies), replies))
+            give([Answer(group.client, len(replies), replies)])
 
+        self._submitted.append(group.client)
         self.loop.call_soon(execute)
         self.room.submitted(group)
         return None
 
-    def withdraw(self, client: Client) -> None:
-        self._withdrawn.append(client)
+    def withdraw(self, client: Client) -> bool:
+        if client not in self._submitted:
+            return False
+        self._submitted.remove(client)
+        return True
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
 
-    def rehearse(self, commands: Iterable[tuple[int, list[bytes]]]) -> list[Reply]:
-        replies = self.keyspace.machine.rehearse(commands, self.keyspace.now_ms)
-        self.rehearsed += len(replies)
-        return replies
+    def stocks(self) -> Stocks:
+        self.looks += 1
+        return self.keyspace.machine.stocks(self.keyspace.now_ms)
 
-    def type_of(self, database: int, key: bytes) -> int:
-        return self.keyspace.machine.type_of(database, key)
+
+def code_of(reply: Deferred) -> str:
+    assert isinstance(reply.reply, ReplyError), reply.reply
+    return reply.reply.code
 
 
 def test_a_client_that_waits_for_a_stream_is_only_tried_when_there_is_an_entry() -> None:
@@ -284,16 +318,15 @@ def test_a_client_that_begins_to_wait_without_a_leader_gets_the_next_entry() -> 
 
 
 @pytest.mark.parametrize(
-    "line", ["XREAD BLOCK 500 STREAMS s $", "XREADGROUP GROUP {} me BLOCK 500 STREAMS s >"]
+    "line", ["XREAD BLOCK 5000 STREAMS s $", "XREADGROUP GROUP {} me BLOCK 5000 STREAMS s >"]
 )
 def test_the_work_for_a_client_does_not_grow_with_the_other_clients_of_its_stream(line: str) -> None:
     node, clients = Node(), 50
     node(*[f"XGROUP CREATE s {number} $ MKSTREAM" for number in range(clients)])
     replies = [node.wait(line.format(number)) for number in range(clients)]
-    node.loop.sleep(0.5)
-    node.finish()
+    node.sleep(5)
     assert all(reply.resolved for reply in replies)
-    assert node.rehearsed <= 3 * clients
+    assert node.looks <= 10 * clients
 
 
 def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
@@ -339,15 +372,16 @@ def test_a_reader_does_not_stand_behind_the_consumers_of_a_group_without_a_name(
     assert reply.resolved
 
 
-def test_readers_that_wait_for_the_same_entry_share_one_rehearsal() -> None:
+def test_readers_that_wait_for_the_same_entry_share_one_look() -> None:
     node = Node()
     replies = [node.wait(f"XREAD BLOCK {1000 + number} STREAMS other s 0 0") for number in range(10)]
+    node.looks = 0
     node("XADD s 1-1 a b")
-    assert all(reply.resolved for reply in replies) and node.rehearsed == 1
+    assert all(reply.resolved for reply in replies) and node.looks == 1
 
 
 def test_clients_that_take_many_elements_are_tried_in_portions() -> None:
-    node, count = Node(), REHEARSAL_WORK_MAX
+    node, count = Node(), PORTION_MAX
     replies = [node.wait(f"BLMPOP 0 1 a LEFT COUNT {count}") for _ in range(3)]
     node.stands_still = True
     node("RPUSH a" + " x" * 3 * count)
@@ -361,7 +395,7 @@ def test_clients_that_take_many_elements_are_tried_in_portions() -> None:
 def test_queues_wait_for_the_next_pass_if_the_others_have_taken_long() -> None:
     node = Node()
     replies = [node.wait(f"BLPOP {key} 0") for key in "abc"]
-    node.stands_still, node.rehearsal_s = True, 2 * SERVE_S_MAX
+    node.stands_still, node.look_s = True, 2 * SERVE_S_MAX
     node("RPUSH a 1", "RPUSH b 1", "RPUSH c 1")
     node.room.on_effects(node.keyspace.effects)
     assert node.tries == 1
@@ -385,19 +419,292 @@ _WRITES = ["RPUSH a 1", "RPUSH b 1", "RPUSH a 1 2", "LPOP a", "DEL b", "RENAME a
 @pytest.mark.parametrize("seed", range(5))
 def test_no_client_waits_while_there_is_an_element_for_it(seed: int) -> None:
     node, rng = Node(), random.Random(seed)
-    clients: list[tuple[FakeClient, str]] = []
+    clients: list[tuple[FakeClient, str, Deferred]] = []
     for number, step in enumerate(rng.choices(["wait", "wait", "push", "other node", "leave"], k=1000)):
         node.stands_still = rng.random() < 0.7
-        clients = [(client, line) for client, line in clients if client in node.room]
+        clients = [(client, line, reply) for client, line, reply in clients if not reply.resolved]
         if step == "wait":
-            clients.append((FakeClient(number), rng.choice(_WAITS)))
-            node.wait(clients[-1][1], clients[-1][0])
+            client, line = FakeClient(number), rng.choice(_WAITS)
+            clients.append((client, line, node.wait(line, client)))
         elif step != "leave":
             (node.push if step == "push" else node)(rng.choice(_WRITES))
         elif clients:
             node.room.leave(rng.choice(clients)[0])
         node.finish()
-        for client, line in clients:
-            if client in node.room and not node.stands_still:
-                [reply] = node.rehearse([(0, line.encode().split())])
-                assert is_nil(reply) or isinstance(reply, ReplyError), line
+        for _, line, reply in clients:
+            if not reply.resolved and not node.stands_still:
+                wanted = "zset" if line.startswith("BZ") else "list"
+                keys = [word for word in line.split() if word in "ab"]
+                for key in keys[:1] if line.startswith(("BLMOVE", "BRPOPLPUSH")) else keys:
+                    assert node.keyspace(f"TYPE {key}") != wanted, line
+
+
+# -- A node that is behind -----------------------------------------------------------------------------
+
+_GROUPS = ["XGROUP CREATE high g $ MKSTREAM", "XGROUP CREATE low g $ MKSTREAM"]
+_PRIORITIES = [
+    ("BLPOP high low {}", "RPUSH {} x"),
+    ("BRPOP high low {}", "RPUSH {} x"),
+    ("BLMPOP {} 2 high low LEFT", "RPUSH {} x"),
+    ("BZPOPMIN high low {}", "ZADD {} 1 x"),
+    ("BZPOPMAX high low {}", "ZADD {} 1 x"),
+    ("BZMPOP {} 2 high low MIN", "ZADD {} 1 x"),
+    ("XREAD BLOCK {} STREAMS high low 0 0", "XADD {} 1-1 a b"),
+    ("XREADGROUP GROUP g me BLOCK {} STREAMS high low > >", "XADD {} 1-1 a b"),
+]
+_ALL = [*_PRIORITIES, ("BLMOVE high to LEFT LEFT {}", "RPUSH {} x"), ("BRPOPLPUSH high to {}", "RPUSH {} x")]
+
+
+def node_for(line: str) -> Node:
+    node = Node()
+    if line.startswith("X"):
+        node(*_GROUPS)
+    return node
+
+
+def without_waiting(line: str, *writes: str) -> object:
+    """Return the reply of a command that comes after these writes, on a node that is not behind."""
+    node = node_for(line)
+    node(*writes)
+    return node.keyspace(line.format(0))
+
+
+@pytest.mark.parametrize(("line", "push"), _PRIORITIES)
+@pytest.mark.parametrize("low_is_applied", [True, False])
+def test_a_new_client_sees_acknowledged_pushes_to_all_keys(
+    line: str, push: str, low_is_applied: bool
+) -> None:
+    node, pushes = node_for(line), [push.format("low"), push.format("high")]
+    node(*pushes[:low_is_applied])
+    node.behind = pushes[low_is_applied:]
+    assert node.wait(line.format(0)).reply == without_waiting(line, *pushes)
+
+
+@pytest.mark.parametrize(("line", "push"), _PRIORITIES)
+def test_a_push_does_not_let_a_blocked_client_miss_an_earlier_push_to_another_key(
+    line: str, push: str
+) -> None:
+    node = node_for(line)
+    reply = node.wait(line.format(0))
+    node.behind = [push.format("high")]
+    node.push(push.format("low"))
+    assert reply.reply == without_waiting(line, push.format("high"), push.format("low"))
+
+
+@pytest.mark.parametrize("line", [line for line, _ in _ALL])
+def test_a_new_client_does_not_block_on_a_key_whose_wrong_type_is_acknowledged(line: str) -> None:
+    node = node_for(line)
+    node.behind = ["SET high x"]
+    assert code_of(node.wait(line.format(0))) == "WRONGTYPE"
+    assert not node.room
+
+
+@pytest.mark.parametrize("line", [line for line, _ in _ALL])
+def test_a_new_client_gets_no_error_for_a_key_that_has_the_right_type_again(line: str) -> None:
+    node = Node()
+    node("SET high x")
+    node.behind = ["DEL high", *(_GROUPS if line.startswith("X") else [])]
+    assert not node.wait(line.format(0)).resolved
+    assert len(node.room) == 1
+
+
+def test_a_new_consumer_is_not_ended_by_an_old_state_without_its_group() -> None:
+    node = Node()
+    node.stands_still, node.behind = True, ["XGROUP CREATE s g 0"]
+    reply = node.wait("XREADGROUP GROUP g me BLOCK 0 STREAMS s >")
+    node("XADD s 1-1 a b")
+    node.deliver_effects()
+    node.go_on()
+    assert reply.reply == PairMap([(b"s", [[b"1-1", [b"a", b"b"]]])])
+
+
+@pytest.mark.parametrize("gone", ["XGROUP DESTROY s g", "DEL s"])
+def test_a_new_consumer_does_not_block_on_a_group_that_is_gone(gone: str) -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM")
+    node.behind = [gone]
+    reply = node.wait("XREADGROUP GROUP g me BLOCK 0 STREAMS s >")
+    assert str(reply.reply).startswith("NOGROUP No such key")
+
+
+@pytest.mark.parametrize(("line", "push"), _ALL)
+def test_a_timeout_gives_no_nil_after_an_acknowledged_push(line: str, push: str) -> None:
+    node = node_for(line)
+    reply = node.wait(line.format(100))
+    node.behind = [push.format("high")]
+    if "GROUP" not in line:
+        node.behind.append("SET low another-type")
+    node.sleep(100)
+    assert reply.resolved and not is_nil(reply.reply) and not isinstance(reply.reply, ReplyError)
+
+
+def test_a_timeout_gives_no_nil_while_the_element_is_still_in_the_list() -> None:
+    node, client = Node(), FakeClient(100)
+    first, second = node.wait("BLPOP a 0", client), node.wait("BLPOP a 1")
+    node.behind, node.stands_still = ["RPUSH a x"], True
+    node.sleep(1)
+    node.loop.soon.pop()()  # The barrier.
+    node.room.leave(client)
+    node.go_on()
+    assert (first.reply, second.reply) == (None, [b"a", b"x"])
+
+
+def test_client_unblock_gives_a_new_client_no_nil_after_an_acknowledged_push() -> None:
+    node, client = Node(), FakeClient(100)
+    node.behind, node.stands_still = ["RPUSH a x"], True
+    reply = node.wait("BLPOP a 0", client)
+    assert node.room.unblock(client, None)
+    node.go_on()
+    assert reply.reply == [b"a", b"x"]
+
+
+def test_the_key_that_was_filled_first_loses_its_place_when_it_changes_before_the_try() -> None:
+    node = Node()
+    reply = node.wait("BLPOP high low 0")
+    node.behind = ["LPOP low", "RPUSH low later"]
+    node("RPUSH low 1", "RPUSH high 2")
+    assert reply.reply == [b"high", b"2"]
+
+
+def test_clients_get_from_the_key_that_a_transaction_fills_first() -> None:
+    node = Node()
+    replies = [node.wait("BLPOP a b 0") for _ in range(3)]
+    node.push("RPUSH b 1 2", "RPUSH a 3")
+    assert [reply.reply for reply in replies] == [[b"b", b"1"], [b"b", b"2"], [b"a", b"3"]]
+
+
+# -- Cost ----------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("line", [line for line, _ in _ALL])
+def test_a_blocked_client_needs_one_barrier_and_then_nothing(line: str) -> None:
+    node = node_for(line)
+    state = node.keyspace.machine.digest()
+    node.wait(line.format(0))
+    for _ in range(5):
+        node.sleep(CHECK_S)
+    assert node.tries + node.barriers == 1 and len(node.room) == 1
+    assert node.keyspace.machine.digest() == state
+
+
+def test_workers_of_a_busy_queue_need_one_try_for_each_element_and_few_barriers() -> None:
+    node = Node()
+    for _ in range(100):
+        node.stands_still = True
+        reply = node.wait("BLPOP a 0")
+        node.go_on()
+        node.push("RPUSH a x")
+        assert reply.reply == [b"a", b"x"]
+    assert (node.tries, node.barriers) == (200, 1)
+
+
+def test_only_consumers_for_whom_there_are_entries_are_tried() -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM")
+    replies = [node.wait(f"XREADGROUP GROUP g {name} COUNT 2 BLOCK 0 STREAMS s >") for name in "abcd"]
+    node(*[f"XADD s 1-{number} a b" for number in (1, 2, 3, 4)], "XDEL s 1-2")
+    assert [reply.resolved for reply in replies] == [True, True, False, False] and node.tries == 2
+
+
+def test_a_list_that_has_expired_and_is_not_removed_yet_needs_no_try() -> None:
+    node = Node()
+    node("RPUSH a x", "PEXPIRE a 10")
+    node.keyspace.now_ms += 10
+    assert not node.wait("BLPOP a 0").resolved and node.tries == 0
+
+
+# -- Clients that have their reply take nothing ------------------------------------------------------
+
+
+def assert_nobody_takes_entries(node: Node) -> None:
+    node.refusal = None
+    node("XADD s 9-1 a b")
+    node.sleep(CHECK_S)
+    assert node.keyspace("XPENDING s g - + 10") == [] and not node.room
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "BLOCK 0 STREAMS s $",
+        "BLOCK 0 STREAMS s x",
+        "BLOCK 0 STREAMS s s > 0",
+        "BLOCK 0 COUNT x STREAMS s >",
+        "BLOCK 0 STREAMS s none > >",
+        "GROUP none me BLOCK 0 STREAMS s >",
+    ],
+)
+def test_a_consumer_that_gets_its_reply_at_once_is_forgotten(options: str) -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM")
+    reader = node.wait("XREAD BLOCK 0 STREAMS s $")
+    assert node.wait(f"XREADGROUP GROUP g me {options}").resolved
+    assert_nobody_takes_entries(node)
+    assert reader.resolved
+
+
+def test_a_consumer_that_reaches_the_limit_for_work_is_forgotten() -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM")
+    for number in range(1, 4):
+        node(f"XADD s {number}-1" + " a b" * 40_000)
+    assert "too much work" in str(node.wait("XREADGROUP GROUP g me BLOCK 0 STREAMS s >").reply)
+    node("XTRIM s MAXLEN 0")
+    assert_nobody_takes_entries(node)
+
+
+@pytest.mark.parametrize("refusal", [Refusal.NO_CLUSTER, Refusal.LOADING, Refusal.NO_LEADER])
+def test_a_consumer_that_the_node_refuses_is_forgotten(refusal: Refusal) -> None:
+    node = Node()
+    node("XGROUP CREATE s g $ MKSTREAM")
+    node.refusal = refusal
+    reply = node.wait("XREADGROUP GROUP g me BLOCK 1000 STREAMS s >")
+    node.sleep(1)
+    assert reply.reply == node.refusal_error(refusal)
+    assert_nobody_takes_entries(node)
+
+
+@pytest.mark.parametrize("good_looks", [0, 1])
+def test_a_consumer_is_forgotten_after_an_exception(good_looks: int) -> None:
+    class Failing(Node):
+        def stocks(self) -> Stocks:
+            if self.looks == good_looks:
+                self.looks += 1
+                raise OSError("the disk has failed")
+            return super().stocks()
+
+    node, line = Failing(), "XREADGROUP GROUP g me BLOCK 0 STREAMS s >"
+    node("XGROUP CREATE s g $ MKSTREAM")
+    if good_looks:
+        assert "internal error" in str(node.wait(line).reply)
+    else:
+        with pytest.raises(OSError, match="the disk"):
+            node.wait(line)
+    assert_nobody_takes_entries(node)
+
+
+def test_the_try_of_a_client_that_is_unblocked_is_withdrawn() -> None:
+    node, client = Node(), FakeClient(100)
+    reply = node.wait("BLPOP a 0", client)
+    node.stands_still = True
+    node("RPUSH a x")
+    node.deliver_effects()
+    node.room.unblock(client, None)
+    node.go_on()
+    assert reply.reply is NULL_ARRAY and node.keyspace("LLEN a") == 1
+
+
+def test_a_new_client_whose_user_has_lost_its_rights_does_not_block() -> None:
+    node, client = Node(), FakeClient(100)
+    node.stands_still = True
+    reply = node.wait("BLPOP a 0", client)
+    client.user = User(b"alice")
+    node.go_on()
+    assert code_of(reply) == "NOPERM"
+
+
+def test_a_move_does_not_block_while_a_disk_is_nearly_full() -> None:
+    node = Node()
+    node.behind = ["SHORTAGE BEGIN 1"]
+    assert code_of(node.wait("BLMOVE a b LEFT LEFT 0")) == "OOM"
+    assert not node.wait("BLPOP a 0").resolved
