@@ -1,4 +1,4 @@
-"""What the keys of this node hold for blocked clients. It only reads (`server/waiting.py` says what for)."""
+"""What the keys of this node hold for blocked clients (`server/waiting.py`) and for WATCH. It only reads."""
 
 import random
 from itertools import islice
@@ -32,6 +32,11 @@ class Stocks:
         """Return the type of a key (`keyspace/record.py`); 0 if there is no such key."""
         record = self._keyspace.databases[database].get(key)
         return type_of(record) if record is not None and self._context.is_live(record) else 0
+
+    def holders_of(self, key: bytes) -> set[int]:
+        """Return the databases that have a key of this name."""
+        databases = enumerate(self._keyspace.databases)
+        return {number for number, data in databases if data.count and self.type_of(number, key)}
 
     def revision_of(self, database: int, key: bytes) -> int:
         """Return the revision of a key; 0 if there is no such key."""

@@ -119,7 +119,7 @@ class Server(Connections):
             call_soon=self._loop.call_soon,
             inherited_index=lambda: self.replica.inherited_index,
         )
-        self._absent_keys = AbsentKeys(self.effects)
+        self._absent_keys = AbsentKeys(self.effects, lambda key: self.stocks().holders_of(key))
         self.waiting = WaitingRoom(self, self.effects, self._loop, self.slow_log.meter)
         self.key_events = KeyEvents(
             lambda: present_setting(self.settings(), self.client_config), self.effects
