@@ -74,6 +74,9 @@ TRIES_MAX: Final = 256
 PORTION_MAX: Final = 5_000
 """Elements that these clients take together, plus the keys that they name: about 10 ms of work."""
 
+TOGETHER_BYTES_MAX: Final = 16 << 20
+"""Memory of the clients whose tries may be one transaction."""
+
 BARRIER_PAUSE_S: Final = 0.01
 """Time between two barriers for new clients. The workers of a busy queue get an element before, so they need
 none."""
@@ -224,6 +227,7 @@ class WaitingRoom:
         if not self._queues or not group.writes or isinstance(group.client, Request):
             return
         pushes = pushes_of(group)
+        pushed = {name for name, _ in pushes}
         first: Name | None = None
         steps = keys = 0
         for name, kind in pushes:  # The list grows, because a try of BLMOVE is a push, too.
@@ -239,8 +243,11 @@ class WaitingRoom:
                 if waiter is None:
                     continue
                 keys += waiter.key_count
-                # A client with several keys may get what is left in the first key of the group.
-                if len(waiter.keys) == 1 or (name == first and not _pushes_in_front(pushes, waiter, name)):
+                # A client with several keys may get what is left in the first key of the group. And its try
+                # would prefer a key in front of that one, although it is filled later.
+                if len(waiter.keys) == 1 or (
+                    name == first and pushed.isdisjoint(_keys_in_front(waiter, name))
+                ):
                     self._try(waiter, name)
                     if waiter.waits.for_keys is None:
                         add_push(pushes, waiter.database, waiter.args)
@@ -274,11 +281,18 @@ class WaitingRoom:
     def _begin(self, waiter: Waiter) -> None:
         """Try a new client, or let it wait for a barrier."""
         if self._needs_try(waiter):
-            self._try(waiter)
+            self._try_new(waiter)
         else:
             self._new[waiter] = None
             if not self._pauses:
                 self._ask_for_new()
+
+    def _try_new(self, waiter: Waiter) -> None:
+        """Try a new client, but first those in front of it. Their effect may still be queued."""
+        if any(len(self._queues[name][waiter.queue]) > 1 for name in waiter.keys):
+            self._serve_with(waiter)
+        if _is_idle(waiter):
+            self._try(waiter)
 
     def _needs_try(self, waiter: Waiter) -> bool:
         """Tell whether a new client would have a reply now. Only a try tells XREAD what `$` means."""
@@ -312,7 +326,7 @@ class WaitingRoom:
             if answer.refusal is not None:
                 self._refused(waiter, answer.refusal)
             elif not waiter.waited and (self._needs_try(waiter) or _denial(waiter) is not None):
-                self._try(waiter)
+                self._try_new(waiter)
             elif late:
                 self._look_last(waiter)
             else:
@@ -491,6 +505,8 @@ class WaitingRoom:
             return False
         if any(stocks.revision_of(*each) >> PLACE_BITS != index for each in (name, *filled)):
             return False
+        if sum([waiter.memory_bytes for waiter in due]) > TOGETHER_BYTES_MAX:
+            return False
         commands: list[Args] = []
         watched = {name: None}
         for waiter in due:
@@ -656,12 +672,6 @@ def _keys_to_try(stocks: Stocks, waiter: Waiter) -> list[Name] | None:
 def _keys_in_front(waiter: Waiter, name: Name) -> list[Name]:
     """Return the keys that the command of a client names before this one."""
     return list(takewhile(name.__ne__, waiter.keys))
-
-
-def _pushes_in_front(pushes: list[tuple[Name, int]], waiter: Waiter, name: Name) -> bool:
-    """Tell whether one of the pushes goes to a key that the command of a client names before this one."""
-    place = waiter.keys[name][0]
-    return place > 0 and any(other in waiter.keys and waiter.keys[other][0] < place for other, _ in pushes)
 
 
 def _next_taker(queue: dict[Waiter, None], kind: int) -> Waiter | None:

@@ -708,3 +708,22 @@ def test_a_move_does_not_block_while_a_disk_is_nearly_full() -> None:
     node.behind = ["SHORTAGE BEGIN 1"]
     assert code_of(node.wait("BLMOVE a b LEFT LEFT 0")) == "OOM"
     assert not node.wait("BLPOP a 0").resolved
+
+
+# -- First come, first served ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("line", "push"), [each for each in _ALL if not each[0].startswith("XREAD ")])
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_a_new_client_does_not_overtake_a_blocked_one_before_the_effects_of_a_push_arrive(
+    line: str, push: str, is_applied: bool
+) -> None:
+    node = node_for(line)
+    blocked = node.wait(line.format(0))
+    node.sleep(BARRIER_PAUSE_S)
+    if is_applied:
+        node.keyspace(push.format("high"))
+    else:
+        node.behind = [push.format("high")]
+    new = node.wait(line.format(0))
+    assert blocked.resolved and not new.resolved
