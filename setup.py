@@ -16,6 +16,7 @@ from typing import Any, Final
 from setuptools import setup
 
 MODULES: Final = (
+    "respraft/activity.py",
     "respraft/columns.py",
     "respraft/commands/calls.py",
     "respraft/commands/charges.py",
@@ -90,6 +91,7 @@ MODULES: Final = (
     "respraft/replica/batch.py",
     "respraft/replica/command_group.py",
     "respraft/replica/compaction.py",
+    "respraft/replica/fingerprints.py",
     "respraft/replica/forwarding.py",
     "respraft/replica/gathering.py",
     "respraft/replica/handover.py",

@@ -147,7 +147,7 @@ groups:
             raft.keep_bytes_max meanwhile.
 
       - alert: RespraftDataDiffers
-        expr: max by (job) (increase(respraft_state_comparisons_total{outcome="different"}[2h])) > 0
+        expr: max by (job) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) > 0 or increase(respraft_fingerprint_mismatches_total[2h]) > 0)
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the nodes have different data"
@@ -155,6 +155,15 @@ groups:
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
             leader, which it does by itself. Check the memory and the disk of its machine. If the logs say that no
             majority has the same data, you must act: see "When nodes have different data" in the operating guide.
+
+      - alert: RespraftInternalError
+        expr: increase(respraft_internal_errors_total[2h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a command has failed because of a defect of respraft"
+          description: >-
+            The command has changed nothing on this node. `RAFT.EVENTS` names it, and the log has a traceback. Report
+            both.
 
       - alert: RespraftBackupFails
         expr: increase(respraft_backups_total{outcome="failed"}[15m]) > 2

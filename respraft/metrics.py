@@ -289,6 +289,16 @@ STATES_COMPARED: Final = Counter(
 )
 STATES_SAME: Final = STATES_COMPARED.labels("same")
 STATES_DIFFERENT: Final = STATES_COMPARED.labels("different")
+FINGERPRINT_MISMATCHES: Final = Counter(
+    "respraft_fingerprint_mismatches_total",
+    "Times that this node has noticed that a write had different results on different nodes.",
+    registry=REGISTRY,
+)
+INTERNAL_ERRORS: Final = Counter(
+    "respraft_internal_errors_total",
+    "Commands that have failed on this node because of a defect of respraft.",
+    registry=REGISTRY,
+)
 REPLIES_LOST: Final = Counter(
     "respraft_snapshot_replies_lost_total",
     "Groups of commands whose replies were lost, because their results arrived in a snapshot. The clients "

@@ -89,6 +89,7 @@ class Execution:
         """
         self._keyspace = keyspace
         self._meter = meter
+        self._activity = meter.activity
         self._context = Context(keyspace, rng, meter.large, meter.lookups)
         self._context.call = self._call
         self.receivers = no_receivers
@@ -266,6 +267,7 @@ class Execution:
         position = start
         while position < end and not self._ends_early():
             if ends[position] == PUSHES and position + 1 < end:
+                self._activity.command(calls.definitions[position].name)
                 answers = calls.pass_on(context, self._keyspace, position)
                 if answers:
                     replies += answers
@@ -286,6 +288,7 @@ class Execution:
         context = self._context
         context.use(calls.databases[start] if calls.databases else 0)
         context.revision = revision + start
+        self._activity.command(calls.definitions[start].name)
         answers = calls.run_together(context, start, end)
         self._keyspace.journal.clear()
         replies += answers
@@ -309,6 +312,7 @@ class Execution:
             context.begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX)
             function = definition.function
             assert function is not None, "`_find` returns no others"
+            self._activity.command(definition.name)
             try:
                 replies.append(function(context, args))
                 journal.clear()
@@ -316,7 +320,7 @@ class Execution:
                 raise
             except Exception as error:
                 self._undo(0)
-                replies.append(refusal_of(error))
+                replies.append(self._refusal(definition, error))
             self._meter.count_failure(definition, replies[-1])
             # Calls that can run together must not change what is counted here, because `_run_together` counts
             # nothing, and each node divides an entry in its own way.
@@ -404,6 +408,7 @@ class Execution:
         mark = len(journal)
         function = definition.function
         assert function is not None, "`_definition` returns no others"
+        self._activity.call(definition.name)
         try:
             context.inside = True
             if definition.work and context.level >= WORK_LEVEL:
@@ -415,8 +420,14 @@ class Execution:
             self._undo(mark)
             if context.work_left < 0 or context.bytes_left < 0:
                 raise
-            return refusal_of(error)
+            return self._refusal(definition, error)
         return reply
+
+    def _refusal(self, definition: Definition, error: Exception) -> ReplyError:
+        """Return the reply for a command that raised an exception, and report it if it is our mistake."""
+        if not isinstance(error, ReplyError):
+            self._meter.count_internal_error(definition, error)
+        return refusal_of(error)
 
     def _undo(self, length: int) -> None:
         """Undo all changes after the first `length` changes."""
@@ -439,6 +450,7 @@ class Execution:
                 one_by_one = min(ends[position], position + 1 + left // READ_COMMAND_BYTES)
                 context.revision = 0
                 context.bytes_left = left
+                self._activity.command(calls.definitions[position].name)
                 replies += calls.run_together(context, position, one_by_one)
                 left = context.bytes_left - READ_COMMAND_BYTES * (len(replies) - position)
                 position = len(replies)
@@ -464,12 +476,13 @@ class Execution:
         self.scripting.begin_read()
         function = definition.function
         assert function is not None, "`_find` returns no others"
+        self._activity.command(definition.name)
         try:
             reply: Reply = function(context, args)
         except (DeadlineAhead, Unfinished, *_NODE_FAILED):
             raise
         except Exception as error:
-            reply = refusal_of(error)
+            reply = self._refusal(definition, error)
         assert not self._keyspace.journal, "a read wrote"
         self._meter.count_failure(definition, reply)
         return reply if definition is self._transaction else encode_strings(reply)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Final
 
+from respraft.activity import Activity
 from respraft.commands.calls import as_in_0_1_0, by_columns
 from respraft.commands.definition import Definition
 from respraft.commands.effects import no_receivers
@@ -20,7 +21,7 @@ from respraft.commands.scripting import ScriptUsage
 from respraft.commands.stocks import Stocks
 from respraft.commands.users import Users
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
-from respraft.resp.replies import Reply
+from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import StateStore
 
 EXPIRED_KEYS_MAX: Final = 200
@@ -84,6 +85,11 @@ class KeyspaceMachine:
         """Return how many databases there are."""
         return len(self._keyspace.databases)
 
+    @property
+    def activity(self) -> Activity:
+        """Return the record of what is running."""
+        return self.meter.activity
+
     def use_level(self, level: int) -> None:
         """Count work as all nodes do at this feature level (`Definition.work`)."""
         self._level = level
@@ -105,7 +111,12 @@ class KeyspaceMachine:
             commands = as_in_0_1_0(commands, self._lookup)
         replies = self._execution.apply(index, time_ms, commands, databases, reads)
         self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
+        self.activity.command(b"")
         return replies
+
+    def checksum(self, replies: list[Reply], value: int) -> int:
+        """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
+        return checksum(replies, value)
 
     def expire(self, index: int, time_ms: int) -> int:
         """Remove some of the keys whose deadline the log's time has reached."""
@@ -146,9 +157,11 @@ class KeyspaceMachine:
         databases = [database for database, _ in commands]
         rows = [args for _, args in commands]
         calls = by_columns(rows)
+        self.activity.begin(0, 0)
         try:
             replies = self._execution.read(calls, rows, databases, log_time_ms, now_ms)
         finally:
+            self.activity.end()
             self._keyspace.trim()
         if replies is None:
             self.meter.inside = []  # The same transactions run again.

@@ -3,15 +3,16 @@
 from respraft.commands.context import Context
 from respraft.commands.definition import FAST, FIRST, LOADING, PUBSUB, STALE, Args, Kind, command
 from respraft.commands.effects import MESSAGE, SHARD_MESSAGE
+from respraft.resp.local_count import LocalCount
 
 
 @command("PUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, kind=Kind.WRITE)
 def publish(ctx: Context, args: Args) -> int:
     """Send a message to the subscribers of a channel; return how many they are."""
-    return ctx.publish(MESSAGE, args[1], args[2])
+    return LocalCount(ctx.publish(MESSAGE, args[1], args[2]))
 
 
 @command("SPUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, keys=FIRST, kind=Kind.WRITE)
 def spublish(ctx: Context, args: Args) -> int:
     """Send a message to the subscribers of a shard channel; return how many they are."""
-    return ctx.publish(SHARD_MESSAGE, args[1], args[2])
+    return LocalCount(ctx.publish(SHARD_MESSAGE, args[1], args[2]))

@@ -10,12 +10,14 @@ on every node, so every node counts it. The commands of a script are counted, an
 script.
 """
 
+import logging
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final
 
+from respraft.activity import Activity
 from respraft.columns import Columns
 from respraft.commands.definition import Args, Definition
 from respraft.commands.large import LargeCollections
@@ -40,6 +42,8 @@ SLOW_MAX: Final = 1000
 _SCRIPTS: Final = (b"EVAL", b"EVALSHA", b"FCALL", b"EVAL_RO", b"EVALSHA_RO", b"FCALL_RO")
 
 _name_of: Final = itemgetter(0)
+
+_log: Final = logging.getLogger("respraft.commands")
 
 
 class Usage:
@@ -98,6 +102,10 @@ class Meter:
         """Tells which commands have subcommands."""
         self.large: Final = LargeCollections()
         self.lookups: Final = Lookups()
+        self.activity: Final = Activity()
+        self.internal_errors = 0
+        """Commands that have failed because of a defect of respraft."""
+        self._logged_errors: set[tuple[bytes, str]] = set()
         self.heavy: list[Args] = []
         """Commands of the present call that did much work, in order."""
         self.inside: list[Sequence[Args]] = []
@@ -146,6 +154,20 @@ class Meter:
         """Count a call as failed if its reply is an error."""
         if isinstance(reply, ReplyError):
             self.of(definition.name).failed += 1
+
+    def count_internal_error(self, definition: Definition, error: Exception) -> None:
+        """Count an exception that no command should raise. Log each kind of it once for each command."""
+        self.internal_errors += 1
+        kind = type(error).__name__
+        if (definition.name, kind) not in self._logged_errors:
+            self._logged_errors.add((definition.name, kind))
+            _log.error(
+                "internal error in the command %s (%s). The command has changed nothing. This is a defect of "
+                "respraft: report it with the traceback in this node's log",
+                definition.name.decode(),
+                kind,
+                exc_info=error,
+            )
 
     def count_untimed(self, definition: Definition, reply: object) -> None:
         """Count a call whose time was not measured."""

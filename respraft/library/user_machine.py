@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
+from respraft.activity import Activity
 from respraft.commands.definition import Kind
 from respraft.commands.table import lookup
 from respraft.keyspace.record import DATABASES
@@ -81,6 +82,7 @@ class UserMachine(Machine):
             Exception: `restore` of the machine raised it.
         """
         self._machine = machine
+        self._activity = Activity()
         self._fresh = fresh
         self._own: Final[dict[bytes, OwnCommand]] = {each.spec.name: each for each in machine.own_commands}
         self._journal_bytes_min = journal_bytes_min
@@ -94,6 +96,11 @@ class UserMachine(Machine):
     def databases(self) -> int:
         """Return how many databases a client can select. They all have the same state."""
         return DATABASES
+
+    @property
+    def activity(self) -> Activity:
+        """Return a record that nobody watches: a user's command may take as long as it likes."""
+        return self._activity
 
     def apply(
         self,
@@ -112,6 +119,10 @@ class UserMachine(Machine):
             done = position
         replies += self._write_all(index, time_ms, commands, done, len(commands))
         return replies
+
+    def checksum(self, replies: list[Reply], value: int) -> int:
+        """Add nothing: the replies are any objects, which may look different on each node."""
+        return value
 
     def expire(self, index: int, time_ms: int) -> int:
         self._index = index

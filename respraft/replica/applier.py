@@ -2,18 +2,20 @@
 
 The entries that are applied in one turn are a *run*. If nodes compare their states after one of the entries,
 the run ends there and another one begins. The machine stores the changes of a run in one piece,
-together with values of the replica: index, term and log time of the last entry, the sessions, and the newest
-committed configuration."""
+together with values of the replica: index, term and log time of the last entry, the sessions, the
+fingerprint, and the newest committed configuration."""
 
 import struct
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
+from respraft.build import VERSION
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
 from respraft.replica.features import FEATURE_LEVEL, check_level, decode_level
-from respraft.replica.machine import Command, Effect, Machine
+from respraft.replica.fingerprints import FINGERPRINT_LEVEL, Fingerprints
+from respraft.replica.machine import AttachedRead, Command, Effect, Machine, Reply
 from respraft.replica.origin import Origin
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
@@ -33,6 +35,7 @@ META_APPLIED: Final = b"applied"
 META_SESSIONS: Final = b"sessions"
 META_CONFIGURATION: Final = b"configuration"
 META_LEVEL: Final = b"level"
+META_FINGERPRINT: Final = b"fingerprint"
 
 _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
@@ -69,6 +72,7 @@ class Applier:
         self.compare: Callable[[Index], None] | None = None
         """Called with the index of each entry after which all nodes compare their states. The machine has
         applied the entries up to it, and no more."""
+        self.fingerprints: Final = Fingerprints(VERSION)
         self.load()
         self._node_id = node_id
         self._origin = origin
@@ -91,6 +95,7 @@ class Applier:
         self.sessions = SessionTable.decode(sessions) if sessions else SessionTable()
         self.level = decode_level(machine.meta(META_LEVEL), self._level_max)
         machine.use_level(self.level)
+        self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
         if self.configuration is not None:
@@ -132,19 +137,32 @@ class Applier:
         answers: list[Answer] = []
         meta: dict[bytes, bytes] = {}
         level = self.level
-        for entry in entries:
-            if entry.kind == KIND_CONFIGURATION:
-                meta[META_CONFIGURATION] = entry.payload
-                self.configuration = Configuration.decode(entry.payload)
-                self.sessions.retain(self.configuration.ids())
-            elif entry.payload:
-                answers += self._apply_payload(entry, now_ms, samples)
-            self.machine.expire(entry.index, entry.time_ms)
+        activity = self.machine.activity
+        try:
+            for entry in entries:
+                activity.begin(entry.index, entry.term)
+                if entry.kind == KIND_CONFIGURATION:
+                    meta[META_CONFIGURATION] = entry.payload
+                    self.configuration = Configuration.decode(entry.payload)
+                    self.sessions.retain(self.configuration.ids())
+                elif entry.payload:
+                    answers += self._apply_payload(entry, now_ms, samples)
+                self.machine.expire(entry.index, entry.time_ms)
+                self.fingerprints.entry_applied()
+        except Exception as error:
+            step = activity.step
+            if step is not None and step.can_be_skipped:
+                error.add_note(f"This happened in {step.place()}. {step.remedy()}")
+            raise
+        finally:
+            activity.end()
         last = entries[-1]
         meta[META_APPLIED] = encode_applied(last.index, last.term, last.time_ms)
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:
             meta[META_LEVEL] = b"%d" % self.level
+        if self.level >= FINGERPRINT_LEVEL:
+            meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
         self.index, self.term, self.log_time_ms = last.index, last.term, last.time_ms
         return answers, effects
@@ -155,8 +173,12 @@ class Applier:
             return self._apply_batch(entry, first, second, now_ms, samples)
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
+            if self.level < FINGERPRINT_LEVEL <= first:
+                self.fingerprints.begin(entry.index)
             self.level = max(self.level, first)
             self.machine.use_level(self.level)
+        if entry.payload == COMPARE_PAYLOAD and self.level >= FINGERPRINT_LEVEL:
+            self.fingerprints.begin(entry.index)
         opened = kind == KIND_OPEN and self.sessions.open(first, second, entry.index)
         if opened and first == self._node_id:
             self._origin.opened(entry.index, second)
@@ -180,7 +202,7 @@ class Applier:
         counters.batches_applied += 1
         counters.commands_applied += len(commands)
         if not own:
-            self.machine.apply(entry.index, entry.time_ms, commands, databases, ())
+            self._run(entry, commands, databases, ())
             return []
         batch = self._origin.applied(sequence, now_ms)
         counters.own_batches += 1
@@ -188,10 +210,32 @@ class Applier:
         samples.batch_ms.append(now_ms - batch.created_ms)
         samples.batch_commands.append(len(commands))
         reads = batch.attached_reads()
-        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads)
+        replies = self._run(entry, commands, databases, reads)
         if len(replies) < len(commands) + len(reads):
             self._origin.submit_rest(*batch.take_rest(replies), now_ms)
         return batch.answers(replies, entry.index)
+
+    def _run(
+        self, entry: Entry, commands: Sequence[Command], databases: list[int], reads: Sequence[AttachedRead]
+    ) -> list[Reply]:
+        """Run the commands of a batch, and add what its writes have produced to the fingerprint."""
+        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads)
+        fingerprints = self.fingerprints
+        if fingerprints.since:
+            fingerprints.value = self.machine.checksum(_of_writes(replies, reads), fingerprints.value)
+        return replies
+
+
+def _of_writes(replies: list[Reply], reads: Sequence[AttachedRead]) -> list[Reply]:
+    """Return the replies of a batch without those of its reads, which only one node runs."""
+    if not reads:
+        return replies
+    of_writes: list[Reply] = []
+    start = 0
+    for reads_before, (writes_before, _, _) in enumerate(reads):
+        of_writes += replies[start : writes_before + reads_before]
+        start = writes_before + reads_before + 1
+    return of_writes + replies[start:]
 
 
 def load_applied(machine: Machine) -> tuple[Index, Term, int]:

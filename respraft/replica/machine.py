@@ -17,6 +17,8 @@ A machine must ensure:
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
+from respraft.activity import Activity
+
 META_PREFIX: Final = b"m"
 """First byte of the store keys under which a machine stores the `meta` values of `commit`."""
 
@@ -39,6 +41,11 @@ class Machine(Protocol):
     @property
     def databases(self) -> int:
         """Return the number of databases. Their numbers begin at 0."""
+        ...
+
+    @property
+    def activity(self) -> Activity:
+        """Return the record of what is running. The caller notes entries, and the machine its commands."""
         ...
 
     def use_level(self, level: int) -> None:
@@ -72,6 +79,13 @@ class Machine(Protocol):
             The replies to writes and reads, in the order in which they ran. If the batch is too much work at
             once, the last commands have no replies: they have not run on any node. At least one write runs.
             The caller puts the others into a later batch.
+        """
+        ...
+
+    def checksum(self, replies: list[Reply], value: int) -> int:
+        """Continue the checksum `value` with what the writes of the last `apply` have produced.
+
+        `replies` are those of the writes. The result must be the same on every node whose state is right.
         """
         ...
 

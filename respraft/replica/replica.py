@@ -113,6 +113,7 @@ class Replica:
             counters=self.counters,
             level_max=identity.level,
         )
+        self.fingerprints = self._applier.fingerprints
         self._level_raiser = LevelRaiser(core, identity.level)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.

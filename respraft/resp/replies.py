@@ -2,7 +2,7 @@
 
     reply                     RESP2                    RESP3
     bytes                     $5 bulk string           $5
-    int                       :1                       :1
+    int, LocalCount           :1                       :1
     bool                      :1, :0                   #t, #f
     float                     bulk string              ,1.5
     Decimal                   bulk string              ,1.5
@@ -33,11 +33,18 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import Any, Final, TypeAlias
+from zlib import crc32
 
 from respraft.resp.errors import ReplyError
+from respraft.resp.local_count import LocalCount
 
 RESP2: Final = 2
 RESP3: Final = 3
+_FOR_CHECKSUM: Final = 0
+"""In place of a protocol: like RESP3, but without what may differ between nodes."""
+
+_JOINED_BYTES_MAX: Final = 1 << 20
+"""Longer replies are not copied for their checksum."""
 
 _CRLF: Final = b"\r\n"
 _FORMAT_LETTERS: Final = 3
@@ -193,6 +200,18 @@ def encode_all(replies: Sequence[Reply], protocol: int) -> bytes:
     parts: list[bytes] = []
     _append_all(parts, replies, protocol)
     return b"".join(parts)
+
+
+def checksum(replies: list[Reply], value: int) -> int:
+    """Continue the CRC-32 `value` with the bytes of replies, however they are represented in memory."""
+    parts: list[bytes] = []
+    _append_all(parts, replies, _FOR_CHECKSUM)
+    size = 0
+    for part in parts:
+        size += len(part)
+    for piece in parts if size > _JOINED_BYTES_MAX else [b"".join(parts)]:
+        value = crc32(piece, value)
+    return value
 
 
 def push_header(count: int, protocol: int) -> bytes:
@@ -351,6 +370,10 @@ def _append_bool(parts: list[bytes], reply: bool, protocol: int) -> None:
         parts.append(b"#t\r\n" if reply else b"#f\r\n")
 
 
+def _append_local_count(parts: list[bytes], reply: int, protocol: int) -> None:
+    parts.append(b":%d\r\n" % (0 if protocol == _FOR_CHECKSUM else reply))
+
+
 def _append_float(parts: list[bytes], reply: float, protocol: int) -> None:
     if protocol == RESP2:
         _append_all(parts, (_digits(reply),), protocol)
@@ -403,6 +426,7 @@ _APPEND_BY_TYPE: Final[dict[type, Callable[[list[bytes], Any, int], None]]] = {
     SimpleString: _append_simple,
     ReplyError: _append_error,
     bool: _append_bool,
+    LocalCount: _append_local_count,
     float: _append_float,
     Decimal: _append_decimal,
     BigNumber: _append_big_number,

@@ -156,6 +156,12 @@ class Comparing(NoticeReceiver):
                 unmark_wrong(self._node.config.node.data_dir)
                 _log.warning("this node has copied the data of the leader, because its own data was wrong")
 
+    def replace_state(self) -> None:
+        """Serve no clients until a snapshot has replaced the state of this node, also after a restart."""
+        self._give_up_state()  # First, because the disk may be faulty.
+        with contextlib.suppress(OSError):  # After a restart, the next comparison finds it again.
+            mark_wrong(self._node.config.node.data_dir)
+
     def close(self) -> None:
         """Stop the thread."""
         self._digests.close()
@@ -304,9 +310,7 @@ class Comparing(NoticeReceiver):
                 "machine",
                 index,
             )
-            self._give_up_state()  # First, because the disk may be faulty.
-            with contextlib.suppress(OSError):  # After a restart, the next comparison finds it again.
-                mark_wrong(self._node.config.node.data_dir)
+            self.replace_state()
         elif node_id != NOBODY:
             _log.error(
                 "the data of node %d differs from that of the majority after entry %d. It copies the "

@@ -102,6 +102,7 @@ class Figures:
         self._raise(metrics.DUPLICATES_SKIPPED, counters.batches_skipped)
         self._raise(metrics.SNAPSHOTS_INSTALLED, counters.snapshots_installed)
         self._raise(metrics.REPLIES_LOST, counters.replies_lost)
+        self._raise(metrics.INTERNAL_ERRORS, self._server.slow_log.meter.internal_errors)
         families = self._families.totals(self._server.usage())
         metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in families.items()})
         metrics.PENDING_BATCHES.set(state.outstanding)

@@ -39,6 +39,7 @@ from respraft.server.comparing import Comparing
 from respraft.server.connections import Connections
 from respraft.server.copies import Copies, certain_copies
 from respraft.server.deferred import Deferred
+from respraft.server.divergence import Divergence
 from respraft.server.downloads import Downloads
 from respraft.server.effects import EffectQueue
 from respraft.server.event_log import EventLog
@@ -65,6 +66,7 @@ from respraft.server.watching import AbsentKeys
 SUBSCRIBERS: Final = b"s"
 POSITIONS: Final = b"p"
 DIGESTS: Final = b"d"
+FINGERPRINTS: Final = b"f"
 QUESTIONS: Final = b"q"
 INTERESTS: Final = b"i"
 """Topics of notices."""
@@ -135,6 +137,7 @@ class Server(Connections):
         )
         self._ask_nodes(notices)
         self.comparing: Comparing | None = None
+        self.divergence: Divergence | None = None
         self._leader_news = LeaderNews(self._loop, self.raft_status, self.subscriptions.publish)
         self.history = History(
             self.effects,
@@ -183,6 +186,10 @@ class Server(Connections):
         """Let this server and its keyspace know of each other."""
         self.comparing = Comparing(self.node, tell=notices.sender(DIGESTS), scan=keyspace.begin_scan)
         notices.receive(DIGESTS, self.comparing)
+        self.divergence = Divergence(
+            self.node, tell=notices.sender(FINGERPRINTS), give_up=self.comparing.replace_state
+        )
+        notices.receive(FINGERPRINTS, self.divergence)
         keyspace.count_receivers(self.subscriptions.receivers)
         self.pause.only_reads = keyspace.only_reads
         self.accounts.follow(
@@ -353,7 +360,7 @@ class Server(Connections):
 
     def raft_status(self) -> NodeStatus:
         """Return a snapshot of this node."""
-        undecided = self.comparing is not None and self.comparing.undecided
+        undecided = any(check is not None and check.undecided for check in (self.comparing, self.divergence))
         return status.node_status(self.node, data_differs=undecided)
 
     def database_sizes(self) -> Mapping[int, DatabaseSize]:

@@ -2,6 +2,8 @@
 
 from typing import Final
 
+import pytest
+
 from respraft.keyspace.record import RECORDS
 from respraft.storage.state import RocksStateStore
 from tests.process.cluster import Cluster, ClusterFactory
@@ -74,3 +76,24 @@ def test_without_a_majority_nothing_is_replaced(make_cluster: ClusterFactory) ->
             assert client.get("key") == b"value %d" % node_id
     with cluster.client(1) as client:
         assert client.info("raft")["raft_data_differs"] == "yes"
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_the_first_write_that_shows_wrong_data_heals_the_node(make_cluster, leads):
+    cluster = make_cluster(settings=NEVER).start()
+    victim, other = cluster.followers()
+    with cluster.client(victim) as client:
+        client.set("key", "right")
+    assert cluster.stop(victim) == 0
+    falsify(cluster, victim, b"key", b"right", b"wrong")
+    cluster.start(victim)
+    with cluster.client(other) as client:
+        if leads:
+            client.execute_command("RAFT.TRANSFER_LEADER", victim)
+        client.set("key", "unchanged", nx=True, get=True)
+    eventually(lambda: "this node has copied the data" in cluster.log_text(victim))
+    with cluster.client(victim) as client:
+        assert client.get("key") == b"right"
+    assert "this node's fingerprint differs from that of the majority" in cluster.log_text(victim)
+    assert f"node {victim}'s fingerprint differs" in cluster.log_text(other)
+    assert "respraft_fingerprint_mismatches_total 1.0" in cluster.http(victim, "/metrics")[1]

@@ -14,6 +14,7 @@ TESTS: Final = sorted(path for path in (PROJECT / "tests").rglob("*.py") if path
 
 # Arrows point down only (docs/architecture.md). `replica` knows its machine as a Protocol of its own.
 ALLOWED: Final = {
+    "activity": set(),
     "columns": set(),
     "raft": {"raft", "config"},
     "resp": {"resp", "config"},
@@ -22,10 +23,25 @@ ALLOWED: Final = {
     "peer": {"peer", "raft", "config", "tls"},
     "storage": {"storage", "raft", "config"},
     "keyspace": {"keyspace", "resp", "storage", "config"},
-    "commands": {"commands", "keyspace", "rdb", "resp", "scripts", "storage", "columns", "config"},
-    "replica": {"replica", "raft", "columns", "config"},
+    "commands": {
+        "activity",
+        "commands",
+        "keyspace",
+        "rdb",
+        "resp",
+        "scripts",
+        "storage",
+        "columns",
+        "config",
+    },
+    "replica": {"activity", "build", "replica", "raft", "columns", "config"},
     "node": {"exit_codes", "node", "replica", "peer", "storage", "raft", "config", "secret_file", "tls"},
+    "logs": set(),
+    "watchdog": {"activity", "exit_codes", "logs"},
+    "skip": {"commands", "config", "raft", "replica", "resp", "storage"},
     "server": {
+        "activity",
+        "watchdog",
         "backup",
         "build",
         "columns",
@@ -50,6 +66,7 @@ ALLOWED: Final = {
         "tls",
     },
     "library": {
+        "activity",
         "library",
         "preflight",
         "server",
@@ -135,6 +152,8 @@ ALLOWED: Final = {
         "storage",
     },
     "cli": {
+        "logs",
+        "skip",
         "build",
         "completion",
         "data_commands",
@@ -187,7 +206,7 @@ BANNED_WORDS: Final = re.compile(r"Manager|Handler|Helper|\butils?\b|_utils?\b|\
 FOREIGN_WORDS: Final = re.compile(
     r"contextmanager|TimerHandle\b|StreamHandler|add_signal_handler|remove_signal_handler|"
     r"set_exception_handler|call_exception_handler|BaseHTTPRequestHandler|AbstractContextManager|"
-    r"attribute_handlers"
+    r"attribute_handlers|faulthandler"
 )
 
 

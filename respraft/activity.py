@@ -1,0 +1,106 @@
+"""What the event loop of a node executes at this moment: which log entry, and which command.
+
+The server keeps this record in a mapped file. So the watchdog can read it while the node hangs, and the next
+start can read it after a crash.
+"""
+
+import struct
+from typing import Any, Final, NamedTuple
+
+_NAME_BYTES: Final = 32
+_RECORD: Final = struct.Struct(f"<QQQ{_NAME_BYTES}s{_NAME_BYTES}s")
+_NAME: Final = struct.Struct(f"{_NAME_BYTES}s")
+_BOTH_NAMES: Final = struct.Struct(f"{2 * _NAME_BYTES}s")
+_COMMAND_AT: Final = _RECORD.size - 2 * _NAME_BYTES
+_CALLED_AT: Final = _RECORD.size - _NAME_BYTES
+
+RECORD_BYTES: Final = _RECORD.size
+
+_IDLE: Final = bytes(RECORD_BYTES)
+
+
+class Step(NamedTuple):
+    """One log entry, or the reads of one turn."""
+
+    number: int
+    """Counts the steps of a process."""
+    entry: int
+    """The index of the log entry. 0: reads, which have none."""
+    term: int
+    command: str
+    """Empty: no command is running."""
+    called: str
+    """The last command that a transaction or script has called."""
+
+    @property
+    def can_be_skipped(self) -> bool:
+        """Whether the node is in a command of a log entry."""
+        return bool(self.entry and self.command)
+
+    def place(self) -> str:
+        """Return where the node is, for a log line."""
+        place = f"log entry {self.entry} of term {self.term}" if self.entry else "a read"
+        command = f", in the command {self.command}" if self.command else ", outside of a command"
+        return place + command + (f", which called {self.called} last" if self.called else "")
+
+    def remedy(self) -> str:
+        """Return what the operator does if this step ends the node."""
+        return f"Start the node again. {self.way_past()}" if self.can_be_skipped else "Start the node again"
+
+    def way_past(self) -> str:
+        """Return how the operator makes the cluster skip this entry."""
+        return (
+            "If this entry stops all nodes each time, stop them, and run `respraft skip --config FILE "
+            f"--index {self.entry} --term {self.term}` on each member"
+        )
+
+
+def step_in(record: bytes) -> Step | None:
+    """Return the step that a record shows. None: the node is between steps."""
+    if len(record) != RECORD_BYTES:
+        return None
+    number, entry, term, command, called = _RECORD.unpack(record)
+    return Step(number, entry, term, _text(command), _text(called)) if number else None
+
+
+def _text(name: bytes) -> str:
+    return name.rstrip(b"\0").decode("ascii", "replace").replace("|", " ")
+
+
+class Activity:
+    """Writes the record. A command that follows an equal one costs no write."""
+
+    def __init__(self) -> None:
+        """Begin with a record that only this process sees."""
+        self.record: Any = bytearray(RECORD_BYTES)
+        """Any writable buffer of this size."""
+        self._steps = 0
+        self._command = b""
+        self._called = b""
+
+    @property
+    def step(self) -> Step | None:
+        """The present step."""
+        return step_in(bytes(self.record))
+
+    def begin(self, entry: int, term: int) -> None:
+        """Begin a log entry, or reads (0, 0)."""
+        self._steps += 1
+        self._command = self._called = b""
+        _RECORD.pack_into(self.record, 0, self._steps, entry, term, b"", b"")
+
+    def command(self, name: bytes) -> None:
+        """Begin a command. `name` is that of its definition. Empty: the commands of the entry have run."""
+        if name is not self._command or self._called:
+            self._command, self._called = name, b""
+            _BOTH_NAMES.pack_into(self.record, _COMMAND_AT, name[:_NAME_BYTES])
+
+    def call(self, name: bytes) -> None:
+        """Begin a command inside a transaction or script."""
+        if name is not self._called:
+            self._called = name
+            _NAME.pack_into(self.record, _CALLED_AT, name)
+
+    def end(self) -> None:
+        """End the step."""
+        self.record[:] = _IDLE

@@ -1,0 +1,64 @@
+"""The fingerprint of a state: a running checksum of what applying the log has produced.
+
+Nodes that apply the same entries to the same state have the same fingerprint after each entry. Once a write
+has another result on one node, the fingerprints of that node differ from then on. `server/divergence.py`
+compares them.
+
+A *series* of fingerprints begins at the entry that raises the feature level to `FINGERPRINT_LEVEL`, and again
+at each entry after which the nodes compare all their rows. The newest fingerprint is a part of the state, so
+a series continues over restarts and snapshots. Another version of respraft may word a reply differently. So
+a node does not continue the series of another version, and has no fingerprint until the next series begins.
+"""
+
+from typing import Final
+
+from respraft.raft.message import Index
+
+FINGERPRINT_LEVEL: Final = 3
+"""The feature level from which the state contains a fingerprint."""
+
+ENTRIES_KEPT: Final = 16_384
+"""A node knows its fingerprints after at least so many of its last entries, for peers that are behind."""
+
+
+class Fingerprints:
+    """The fingerprints of one node after its last entries."""
+
+    def __init__(self, version: str) -> None:
+        """Begin without a series. `version` is that of respraft."""
+        self.version: Final = version
+        self.since: Index = 0
+        """The entry that began the series. 0: this node has no fingerprints."""
+        self.value = 0
+        """The checksum so far. The applier changes it."""
+        self._first: Index = 0
+        self._values: list[int] = []  # After entry `_first`, and after each later one.
+
+    def load(self, stored: bytes | None, index: Index) -> None:
+        """Continue from what `encode` has returned. `index` is the last entry of that state."""
+        self.since = self.value = 0
+        parts = (stored or b"").split()
+        if parts[:1] == [self.version.encode()]:
+            self.since, self.value = int(parts[1]), int(parts[2])
+        self._first, self._values = index, [self.value]
+
+    def encode(self) -> bytes:
+        """Return the newest fingerprint as the state stores it."""
+        return b"%b %d %d" % (self.version.encode(), self.since, self.value)
+
+    def begin(self, index: Index) -> None:
+        """Begin a series at the entry that is being applied."""
+        self.since, self.value = index, 0
+        self._first, self._values = index, []
+
+    def entry_applied(self) -> None:
+        """Remember `value` as the fingerprint after the next entry."""
+        self._values.append(self.value)
+        if len(self._values) > 2 * ENTRIES_KEPT:
+            del self._values[:ENTRIES_KEPT]
+            self._first += ENTRIES_KEPT
+
+    def at(self, index: Index) -> int | None:
+        """Return the fingerprint after an entry of the present series. None: this node does not know it."""
+        known = self.since and self._first <= index < self._first + len(self._values)
+        return self._values[index - self._first] if known else None
