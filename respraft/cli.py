@@ -1,5 +1,5 @@
-"""The command line: `respraft server`, `cluster`, `repair` and `recover`, and those of `data_commands.py` and
-`look_commands.py`.
+"""The command line: `respraft server`, `cluster`, `repair`, `recover` and `skip`, and those of
+`data_commands.py` and `look_commands.py`.
 
 This module parses the arguments and calls other modules. It imports them only for the command that needs
 them, so that `--version` does not load RocksDB.
@@ -9,6 +9,7 @@ Exit codes:
     0   the command ended normally
     1   the command failed
     2   the arguments, the configuration, an address or the data directory is wrong; stderr says what to do
+    60  the node was stuck in a command, and its watchdog has ended it
     70  internal error
     74  the disk failed
 """
@@ -16,7 +17,6 @@ Exit codes:
 import argparse
 import logging
 import sys
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -25,6 +25,7 @@ from respraft import build, data_commands, look_commands
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config_file import load
 from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.logs import log_to_stderr
 from respraft.preflight import check_certificates, check_data_dir, check_listeners, exposures
 from respraft.secret_file import others_can_read
 
@@ -45,6 +46,8 @@ def main(argv: Sequence[str] | None = None) -> int:
             return _repair(arguments)
         if arguments.command == "recover":
             return _recover(arguments)
+        if arguments.command == "skip":
+            return _skip(arguments)
         if arguments.command == "completion":
             return _completion(arguments.shell)
         if "look" in arguments:
@@ -57,17 +60,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_WRONG
     except KeyboardInterrupt:
         return EXIT_FAILED
-
-
-def log_to_stderr(level: int = logging.INFO) -> None:
-    """Write the log to stderr, with UTC times."""
-    logging.Formatter.converter = time.gmtime
-    logging.basicConfig(
-        level=level,
-        stream=sys.stderr,
-        format="%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s",
-        datefmt="%Y-%m-%dT%H:%M:%S",
-    )
 
 
 def make_parser() -> argparse.ArgumentParser:
@@ -107,6 +99,23 @@ def make_parser() -> argparse.ArgumentParser:
         dest="directory",
         help="node i keeps its files in DIR/node-i (default: %(default)s)",
     )
+    _add_rescue_parsers(commands)
+    look_commands.add_parsers(commands)
+    data_commands.add_parsers(commands)
+    completion = commands.add_parser(
+        "completion",
+        help="print a script with which a shell completes words",
+        description="Print a script for the Tab key of a shell. For bash, put this line into ~/.bashrc: "
+        'eval "$(respraft completion bash)". For zsh, put the same line into ~/.zshrc, with zsh '
+        "in place of bash. For fish, "
+        "put this line into ~/.config/fish/config.fish: respraft completion fish | source",
+    )
+    completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="the shell that you use")
+    return parser
+
+
+def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the commands that work on the data directory of a stopped node."""
     repair = commands.add_parser(
         "repair",
         help="let a node that lost data join its cluster again",
@@ -137,18 +146,17 @@ def make_parser() -> argparse.ArgumentParser:
     )
     recover.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
     recover.add_argument("--yes", action="store_true", help="do not ask")
-    look_commands.add_parsers(commands)
-    data_commands.add_parsers(commands)
-    completion = commands.add_parser(
-        "completion",
-        help="print a script with which a shell completes words",
-        description="Print a script for the Tab key of a shell. For bash, put this line into ~/.bashrc: "
-        'eval "$(respraft completion bash)". For zsh, put the same line into ~/.zshrc, with zsh '
-        "in place of bash. For fish, "
-        "put this line into ~/.config/fish/config.fish: respraft completion fish | source",
+    skip = commands.add_parser(
+        "skip",
+        help="drop a log entry that crashes or hangs every node",
+        description="Drop the commands of one log entry on a stopped node. Run this on every member before "
+        "you start any of them. The last line in the log of a node names index and term. The command lists "
+        "what it drops, and asks first.",
     )
-    completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="the shell that you use")
-    return parser
+    skip.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
+    skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
+    skip.add_argument("--yes", action="store_true", help="do not ask")
 
 
 def _completion(shell: str) -> int:
@@ -167,11 +175,8 @@ def _recover(arguments: argparse.Namespace) -> int:
     try:
         survivor = look(config)
         print(survivor.report())
-        if not arguments.yes:
-            print("\nTo continue, type the name of the cluster: ", end="", flush=True)
-            if sys.stdin.readline().strip() != survivor.cluster_id:
-                print("Nothing was changed.")
-                return 1
+        if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
+            return EXIT_FAILED
         print(f"\n{recover(config)}")
     except (RecoverRefused, StartRefused) as error:
         print(f"respraft: {error}", file=sys.stderr)
@@ -180,6 +185,38 @@ def _recover(arguments: argparse.Namespace) -> int:
         print(f"respraft: {error}", file=sys.stderr)
         return EXIT_STORAGE_FAILED
     return 0
+
+
+def _skip(arguments: argparse.Namespace) -> int:
+    config = load(arguments.config)
+    from respraft.skip import SkipRefused, look, skip
+    from respraft.storage.interface import StartRefused, StorageFailed
+
+    try:
+        poison = look(config, arguments.index, arguments.term)
+        if not poison.lines:
+            print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
+            return 0
+        print(poison.report())
+        if not (arguments.yes or _confirms("the index of the entry", str(arguments.index))):
+            return EXIT_FAILED
+        print(f"\n{skip(config, arguments.index, arguments.term)}")
+    except (SkipRefused, StartRefused) as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_WRONG
+    except (StorageFailed, OSError) as error:
+        print(f"respraft: {error}. Run this command again", file=sys.stderr)
+        return EXIT_STORAGE_FAILED
+    return 0
+
+
+def _confirms(what: str, answer: str) -> bool:
+    """Ask the operator to type `answer`."""
+    print(f"\nTo continue, type {what}: ", end="", flush=True)
+    confirmed = sys.stdin.readline().strip() == answer
+    if not confirmed:
+        print("Nothing was changed.")
+    return confirmed
 
 
 def _repair(arguments: argparse.Namespace) -> int:

@@ -79,7 +79,7 @@ SECRETS_MAX: Final = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """[node]: the id and the data directory of this node."""
+    """[node]: the id, the data directory and the watchdog of this node."""
 
     data_dir: Path
     """Directory for the data of this node; no other node may use it. A relative path starts at the directory
@@ -89,6 +89,11 @@ class NodeConfig:
     """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
     again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
     it."""
+
+    watchdog_s: int = limit(20, 0, 24 * 60 * 60)
+    """A node that is stuck for so many seconds in one log entry or read exits. The last line of its log names
+    the entry and the command. Waits for the disk or a processor, and pauses of the process, do not count. 0:
+    never."""
 
     def __post_init__(self) -> None:
         check_ranges("node", self)

@@ -26,11 +26,10 @@ from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.machine import META_PREFIX
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
-from respraft.storage.state import RocksStateStore
-from respraft.storage.state_directory import STATES
+from respraft.storage.state_files import read_stopped
 
 _READ_BYTES: Final = 8 << 20
-"""Memory for reading the state, and for each part of the log."""
+"""Memory for each part of the log."""
 
 
 class RecoverRefused(Exception):
@@ -140,11 +139,5 @@ def _newest(config: Config, log: LogStore) -> Configuration:
         position = entries[-1].index + 1
     if newest is not None:
         return newest
-    path = config.node.data_dir / STATES / str(log.state_number())
-    if not path.exists():
-        return Configuration(())
-    with closing(
-        RocksStateStore(path, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES)
-    ) as state:
-        stored = state.get(META_PREFIX + META_CONFIGURATION)
+    stored = read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_CONFIGURATION)
     return Configuration.decode(stored) if stored else Configuration(())

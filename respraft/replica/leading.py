@@ -72,6 +72,10 @@ class Leading:
             admission = Admission(self._applier.sessions, tail, core.configurations)
             self._admission = (core.term, admission)
             self._reported.clear()
+            # Followers learn that the inherited entries are committed before this node applies them. If one
+            # of them has stopped the previous leader, all nodes then stop in it, and their logs name it.
+            for peer in core.peers:
+                core.expect_commit(peer, core.last_index)
 
     def append(
         self, payloads: Sequence[bytes], session: Index, sender: NodeId

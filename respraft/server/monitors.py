@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from respraft.commands.definition import ADMIN, Args, Definition
 from respraft.commands.table import CommandTable
+from respraft.resp.quoting import quote
 from respraft.server.slow_readers import SlowReaders, Subscriber
 
 REDACTED: Final = b"(redacted)"
@@ -25,9 +26,6 @@ BYTES_SHOWN: Final = 128
 
 _SECRETS: Final = {b"auth": (1, 2), b"requirepass": (1,), b"masterauth": (1,)}
 """For each option: the positions of its secret arguments, counted from the option."""
-
-_ESCAPES: Final = ((b"\\\\", b"\0"), (b"\\x07", b"\\a"), (b"\\x08", b"\\b"), (b'"', b'\\"'), (b"\0", b"\\\\"))
-"""Turn the escapes of Python into those of Redis. Meanwhile, a zero byte stands for an escaped backslash."""
 
 
 class Source(Protocol):
@@ -91,7 +89,7 @@ class Monitors:
 
     def _show(self, database: int, source: str, commands: Iterable[Args]) -> None:
         start = f"+{self._time_s():.6f} [{database} {source}]".encode()
-        lines = [start + _quote(_shown(args)) for args in commands if self._is_public(args)]
+        lines = [b"%b %b\r\n" % (start, quote(_shown(args))) for args in commands if self._is_public(args)]
         data = b"".join(lines)
         for monitor in list(self._monitors) if lines else ():
             self._slow_readers.send(monitor, data)
@@ -129,15 +127,3 @@ def _beginning(word: bytes) -> bytes:
 
 def _shown(args: Args) -> Args:
     return redacted(args) if sum(map(len, args)) <= SHOWN_BYTES_MAX else shortened(args)
-
-
-def _quote(args: Args) -> bytes:
-    return b"".join([b' "%b"' % _escaped(word) for word in args]) + b"\r\n"
-
-
-def _escaped(word: bytes) -> bytes:
-    text = word.decode("latin-1").encode("unicode_escape")
-    if len(text) > len(word) or b'"' in word:
-        for old, new in _ESCAPES:
-            text = text.replace(old, new)
-    return text

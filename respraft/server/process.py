@@ -29,7 +29,7 @@ from respraft.node.fatal import start_status, storage_advice
 from respraft.node.node import ConsensusNode
 from respraft.preflight import not_usable
 from respraft.scripts.arithmetic import fingerprint
-from respraft.server import rejoining
+from respraft.server import rejoining, supervision
 from respraft.server.backups import Backups
 from respraft.server.disk import DiskWatch
 from respraft.server.event_log import EventLog
@@ -173,11 +173,16 @@ async def _start(
     figures = Figures(server)
     metrics.before_render.append(figures.update)
     node.watch = figures.collect
+    record = undo.enter_context(supervision.shared(node.machine.activity, config.node.data_dir))
+    if config.node.watchdog_s:
+        undo.enter_context(supervision.watched(record, config.node.watchdog_s))
     node.start()
     if server.comparing is not None:
         comparing = asyncio.create_task(server.comparing.run())
         undo.callback(server.comparing.close)
         undo.callback(comparing.cancel)
+    if server.divergence is not None:
+        undo.callback(asyncio.create_task(server.divergence.run()).cancel)
     quiet_garbage_collector()
     metrics.watch_garbage_collector()
     return server

@@ -6,6 +6,8 @@
         raft/         the Raft log (`log.py`)
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
+        activity      the log entry and the command that the node executes (`activity.py`)
+        skipped-N.txt the commands of a log entry that `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
         set-aside-T/  data that `respraft repair` moved aside at that time
 
@@ -22,6 +24,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from respraft.storage.interface import DirectoryInUse, StorageFailed
+
+ACTIVITY: Final = "activity"
 
 PARTIAL: Final = ".partial"
 """End of a file's name while it is being written."""

@@ -23,10 +23,12 @@ incomplete copy, and without the mark nobody can tell.
 """
 
 import contextlib
+import sys
 import time
 from pathlib import Path
 from typing import Final, NoReturn
 
+import msgspec
 from rocksdict import Rdict, WriteBatch
 
 from respraft.raft.message import Entry, Index, SnapshotPoint, Term
@@ -140,6 +142,23 @@ class RocksLog(LogStore):
         self._last_crc = 0
         self._head = after
         self._free_space()
+
+    def replace_payload(self, index: Index, payload: bytes) -> None:
+        """Give an entry another payload, even a committed one, in one atomic write. No node may be running.
+
+        The later records are written again, because each one contains the checksum of the previous one.
+        """
+        head = self._head
+        entries = self.entries(index, head.last_index + 1, sys.maxsize)
+        entries[0] = msgspec.structs.replace(entries[0], payload=payload)
+        crc = self._hide_from(index)
+        batch = WriteBatch(raw_mode=True)
+        for entry in entries:
+            record, crc = log_record.encode_entry(entry, crc)
+            batch.put(log_record.entry_key(entry.index), record)
+        batch.put(log_record.KEY_HEAD, log_record.encode_head(head))
+        self._write(batch)
+        self._last_crc, self._head = crc, head
 
     def set_identity(self, identity: NodeIdentity) -> None:
         self._check_usable()

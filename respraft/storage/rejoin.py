@@ -19,7 +19,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import sync_directory
+from respraft.storage.directory import ACTIVITY, sync_directory
 from respraft.storage.interface import NodeIdentity, StartRefused
 from respraft.storage.state_directory import CHECKPOINTS, STATES, WRONG_STATE
 
@@ -27,7 +27,7 @@ NOTE: Final = "rejoin.json"
 
 _OLDER_COPY: Final = "older-copy"
 
-_DATA: Final = (WRONG_STATE, STATES, CHECKPOINTS, _OLDER_COPY, "raft", "log.mark", "log.mark.new")
+_DATA: Final = (ACTIVITY, WRONG_STATE, STATES, CHECKPOINTS, _OLDER_COPY, "raft", "log.mark", "log.mark.new")
 """What is moved, in this order. While the mark is there, no start takes the directory for a new one."""
 
 

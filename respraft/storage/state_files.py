@@ -9,7 +9,11 @@ import os
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories, remove_state
+
+_READ_BYTES: Final = 8 << 20
+"""Memory for a state that is opened for one row."""
 
 FREE_BYTES_MIN: Final = 256 << 20
 """Disk space that must stay free beside a state that arrives, because the log grows meanwhile."""
@@ -82,3 +86,13 @@ class ArrivingState:
         if self._file is not None:
             self._file.close()
             self._file = None
+
+
+def read_stopped(data_dir: Path, number: int, key: bytes) -> bytes | None:
+    """Return one row of state `number` in the data directory of a stopped node. Raises StorageFailed."""
+    path = StateDirectories(data_dir).path(number)
+    if not path.exists():
+        return None
+    store = RocksStateStore(path, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES)
+    with contextlib.closing(store):
+        return store.get(key)

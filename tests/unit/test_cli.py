@@ -373,7 +373,7 @@ def test_the_documented_configuration_can_be_used() -> None:
 
 
 def test_log_lines_begin_with_the_time_in_utc() -> None:
-    program = "from respraft.cli import log_to_stderr; import logging; log_to_stderr()\n"
+    program = "from respraft.logs import log_to_stderr; import logging; log_to_stderr()\n"
     program += "logging.getLogger('respraft.raft').info('term %d', 3)"
     ended = subprocess.run(
         [sys.executable, "-c", program],

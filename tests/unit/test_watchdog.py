@@ -1,0 +1,75 @@
+"""The watchdog counts the time in which a node computes or sleeps in one step, and no other time."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from respraft.activity import Activity, Step
+from respraft.watchdog import SAMPLE_S, Sample, Stopwatch, sample_of
+
+STEP = Step(1, 7, 2, "SET", "")
+
+
+def seconds(samples):
+    stopwatch = Stopwatch()
+    return [stopwatch.add(sample) for sample in samples][-1]
+
+
+def test_a_busy_loop_counts_with_its_processor_time():
+    assert seconds([Sample(STEP, "R", 10 + number / 8) for number in range(9)]) == 1
+
+
+def test_a_deadlock_counts_with_its_samples():
+    assert seconds([Sample(STEP, "S", 10)] * 9) == 8 * SAMPLE_S
+
+
+@pytest.mark.parametrize(
+    ("state", "held"),
+    [("D", True), ("T", True), ("t", True), ("S", True), ("R", False)],
+    ids=["disk", "paused", "debugger", "another thread waits for the disk", "no processor"],
+)
+def test_waits_do_not_count(state, held):
+    assert seconds([Sample(STEP, state, 10, held)] * 1000) == 0
+
+
+def test_each_step_begins_at_zero():
+    stuck = [Sample(STEP, "S")] * 9
+    assert seconds([*stuck, Sample(STEP._replace(number=2), "S")]) == 0
+    assert seconds([*stuck, Sample(None), Sample(STEP, "S")]) == 0
+
+
+def test_the_commands_of_one_entry_count_together():
+    assert seconds([Sample(STEP, "S"), Sample(STEP._replace(command="GET"), "S")]) == SAMPLE_S
+
+
+def test_a_paused_process_is_seen_as_held(tmp_path):
+    activity = Activity()
+    activity.begin(7, 2)
+    activity.command(b"SET")
+    record = tmp_path / "activity"
+    record.write_bytes(activity.record)
+    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
+        process.send_signal(signal.SIGSTOP)
+        os.waitpid(process.pid, os.WUNTRACED)
+        sample = sample_of(process.pid, record)
+        process.kill()
+    assert (sample.step, sample.state, sample.held) == (STEP, "T", True)
+
+
+def test_the_record_follows_entries_commands_and_their_calls():
+    activity = Activity()
+    assert activity.step is None
+    activity.begin(7, 2)
+    activity.command(b"EVAL")
+    activity.call(b"XGROUP|CREATE")
+    assert activity.step == Step(1, 7, 2, "EVAL", "XGROUP CREATE")
+    activity.command(b"EVAL")
+    assert activity.step == Step(1, 7, 2, "EVAL", "")
+    activity.begin(8, 2)
+    activity.command(b"EVAL")
+    assert activity.step == Step(2, 8, 2, "EVAL", "")
+    activity.end()
+    assert activity.step is None
