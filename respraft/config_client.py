@@ -95,7 +95,8 @@ class ClientConfig:
 
     max_stale_ms: int = limit(5000, 10, _DAY_MS)
     """Maximum age of the data that a connection may get after READONLY. Such reads do not ask the leader, so
-    they work even if there is none. If the node's data is older, they wait like other reads."""
+    they work even if there is none. If the node's data is older, they wait like other reads. READONLY has no
+    effect on a leader, nor on a connection that was open while its node led."""
 
     bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)
     """Maximum size of one argument, which is a key or a value."""

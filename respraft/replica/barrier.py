@@ -45,7 +45,7 @@ class ReadBarrier:
         self._asked: list[CommandGroup] = []
         self._stale: list[CommandGroup] = []  # Of this turn.
         self._under_way = False  # A request was sent and is not answered.
-        self._fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
+        self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
         self._refresh = False  # Stale reads need a new barrier soon.
         self._number = 0  # Of the last request.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
@@ -73,7 +73,7 @@ class ReadBarrier:
         groups, self._stale = self._stale, []
         if not groups:
             return []
-        age_ms = now_ms - self._fresh_ms
+        age_ms = now_ms - self.fresh_ms
         self._refresh = age_ms > self._client.max_stale_ms / 2
         if age_ms <= self._client.max_stale_ms:
             return groups
@@ -122,7 +122,7 @@ class ReadBarrier:
         groups: list[CommandGroup] = []
         # Later requests never have a lower index.
         while self._confirmed and self._confirmed[0][0] <= applied_index:
-            _, self._fresh_ms, passed = self._confirmed.popleft()
+            _, self.fresh_ms, passed = self._confirmed.popleft()
             groups += passed
         if groups:
             self._pace.answered(len(groups), len(self._gathering), now_ms)

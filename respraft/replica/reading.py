@@ -8,6 +8,7 @@ says the same on all nodes. If a key has expired by that time, but no applied en
 this key need a log entry (`Origin`). Otherwise one node could say that the key is gone while another still
 returns it."""
 
+import math
 from collections.abc import Callable, Sequence
 from typing import cast
 
@@ -64,16 +65,29 @@ class Reading:
         self._stale: list[CommandGroup] = []  # Run at the end of this turn.
         self._left: list[CommandGroup] = []  # Were too much work for the last turn.
         self._oldest_first = True  # In the next turn.
+        self._leads = False  # In the last turn.
+        self._led_ms = -math.inf  # The last turn in which this node led, or stopped leading.
+
+    def follows_since(self, since_ms: float) -> bool:
+        """Tell whether this node has not led since a monotonic time.
+
+        A node that was paused while it led learns late that it has lost leadership, and accepts connections
+        late. So the answer is False until the node has passed a barrier of its successor.
+        """
+        return not self._leads and min(since_ms, self._barrier.fresh_ms) > self._led_ms
 
     def ask(self, now_ms: float) -> None:
         """Request a barrier if reads need one. Call this once per turn, before `answer`."""
         core = self._core
+        leads = core.role is Role.LEADER
+        if leads or self._leads:
+            self._leads, self._led_ms = leads, now_ms
         self._stale = self._barrier.take_stale(now_ms)
         number = self._barrier.ask(core.leader, core.term, now_ms)
         if number is None:
             return
         self._counters.barriers_asked += 1
-        if core.role is Role.LEADER:
+        if leads:
             core.read_index(number)
         else:
             token = (self._start_counter, number)

@@ -189,6 +189,10 @@ class Replica:
             self._barrier.submit(group)
         return None
 
+    def follows_since(self, since_ms: float) -> bool:
+        """Tell whether this node has not led since a monotonic time; see `Reading.follows_since`."""
+        return self._reading.follows_since(since_ms)
+
     def allows(self, level: int) -> bool:
         """Return whether commands and formats of this feature level may enter the log now (`features.py`)."""
         return level <= self._applier.level

@@ -246,6 +246,10 @@ class Server(Connections):
 
     def submit(self, group: CommandGroup) -> Refusal | None:
         """Give a client's group to the node."""
+        # Cluster clients send READONLY to every node, and take the leader's replies for the newest data. No
+        # MOVED tells them when their node stops leading.
+        if group.stale and not self.replica.follows_since(group.client.created_ms):
+            group.stale = False
         refusal = self.driver.submit(group)
         if refusal is None:
             self.waiting.submitted(group)

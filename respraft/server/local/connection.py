@@ -95,7 +95,7 @@ def quit_(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
 
 @command("READONLY", arity=1, flags=LOADING | STALE | FAST)
 def readonly(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
-    """Allow stale reads on this connection. They do not wait for the leader."""
+    """Allow stale reads on this connection, unless this node leads or has led while it was open."""
     client.stale_reads = True
     return OK
 

@@ -138,3 +138,21 @@ def test_a_stale_read_sees_earlier_writes_of_its_client() -> None:
         cluster.ask(follower.id, f"SET k {number}")
         client = ask_stale(cluster, follower, "GET k")
         assert follower.replies(client) == [b"%d" % number]
+
+
+def test_a_node_follows_since_a_time_only_if_it_has_not_led_meanwhile() -> None:
+    cluster, follower = fresh_cluster()
+    old, began_ms = cluster.leader(), cluster.now_ms
+    cluster.ask(old.id, "GET k")
+    assert follower.replica.follows_since(began_ms)
+    assert not old.replica.follows_since(began_ms + 1)
+    cut_off(cluster, old)
+    cluster.until(lambda: old.core.leader != old.id and follower.core.leader not in (0, old.id))
+    cluster.advance(20)
+    later_ms = cluster.now_ms
+    assert not old.replica.follows_since(later_ms), "its state is that of a deposed leader"
+    cluster.lose = lambda sent: False
+    cluster.until(lambda: old.core.leader != 0)
+    assert cluster.ask(old.id, "GET k") == [b"old"]
+    assert old.replica.follows_since(later_ms)
+    assert not old.replica.follows_since(began_ms)
