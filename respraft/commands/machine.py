@@ -5,7 +5,7 @@ expired keys.
 """
 
 import random
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Final
 
@@ -169,10 +169,6 @@ class KeyspaceMachine:
             self.meter.lookups.end()
             self.meter.count(calls if len(replies) == len(rows) else rows[: len(replies)], start_s)
         return replies
-
-    def rehearse(self, commands: Iterable[tuple[int, list[bytes]]], log_time_ms: int) -> list[Reply]:
-        """Return what writes would reply if they ran now (`Execution.rehearse`)."""
-        return self._execution.rehearse(commands, log_time_ms)
 
     def count_receivers(self, count: Callable[[int, bytes], int]) -> None:
         """Use a function that returns how many subscribers get a message, for the replies to PUBLISH."""

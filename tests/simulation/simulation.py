@@ -51,7 +51,7 @@ from respraft.replica.status import ReplicaMessage
 from respraft.storage import pieces
 from tests.accounts import Accounts
 from tests.elements import Elements
-from tests.simulation import all_types, checkers, faults
+from tests.simulation import checkers, faults
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
     ACCOUNTS_DATABASE,
@@ -533,18 +533,8 @@ class Simulation:
             index = node.replica.status().applied_index
             self.state_never_goes_back.applied((node.id, node.incarnation), index)
             self.same_effects.applied(node.id, range(index - applied + 1, index + 1), effects)
-            if self.faults.all_types:
-                self._rehearse(node, effects)
             if self.rng.random() < self.faults.looks:
                 self.same_state.observe(node.id, index, node.machine.digest())
-
-    @staticmethod
-    def _rehearse(node: SimulatedNode, effects: Sequence[KeyEffect]) -> None:
-        """Try out the commands of waiting clients, as the server does after a turn. This changes nothing."""
-        for number, key in dict.fromkeys([(effect.database, effect.key) for effect in effects]):
-            command = all_types.waiting_command(key)
-            if number in all_types.DATABASES and command is not None:
-                node.machine.rehearse([(number, command)] * WAITING_CLIENTS, node.replica.log_time_ms)
 
     def installed(self, node: SimulatedNode) -> None:
         """A node has switched to another node's state."""
