@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from respraft.commands.effect import KeyEffect, Message
 from respraft.commands.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
 from respraft.commands.large import LargeCollections
-from respraft.commands.limits import COMMAND_BYTES_MAX
+from respraft.commands.limits import COMMAND_BYTES_MAX, REVISIONS_LEVEL
 from respraft.commands.lookups import Lookups
 from respraft.keyspace import strings
 from respraft.keyspace.database import Database
@@ -369,8 +369,12 @@ class Context:
 
     def swap(self, first: int, second: int) -> None:
         """Exchange two databases."""
-        self._keyspace.swap(first, second)
+        self._keyspace.swap(first, second, self.revision if self.level >= REVISIONS_LEVEL else 0)
         self.use(self.database)
+
+    def swap_revision(self) -> int:
+        """Return the revision of the last SWAPDB of this database, or 0."""
+        return self._keyspace.swap_revisions[self.database]
 
     # Keys of any type.
 

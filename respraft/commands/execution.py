@@ -45,7 +45,7 @@ from respraft.commands.limits import (
 from respraft.commands.long_reads import Unfinished, begin_turn
 from respraft.commands.meter import HEAVY_BYTES, HEAVY_ELEMENTS, Meter
 from respraft.commands.passing import POPS, PUSHES
-from respraft.commands.revisions import revision_of
+from respraft.commands.revisions import has_revision
 from respraft.commands.scripting import Scripting
 from respraft.commands.shortage import short_node
 from respraft.commands.transactions import NAME as TRANSACTION
@@ -347,7 +347,7 @@ class Execution:
         commands, databases, watched = decode_transaction(args)
         for database, key, revision in watched:
             context.use(database)
-            if revision_of(context, key) != revision:
+            if not has_revision(context, key, revision):
                 return NULL_ARRAY
         alike = by_columns(commands)
         self._meter.inside.append(alike)

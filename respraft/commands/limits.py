@@ -50,3 +50,7 @@ work, and all nodes of a cluster must stop the same transactions."""
 REPLIES_LEVEL: Final = 2
 """The feature level from which some unusual calls get the replies of Redis. Release 0.1.0 gives others, and
 all nodes of a cluster must give the same one, because a script can store it."""
+
+REVISIONS_LEVEL: Final = 3
+"""The feature level from which SWAPDB, APPEND of nothing and the end of a hash field's TTL change the
+revision of a key at once (`revisions.py`)."""

@@ -5,20 +5,55 @@ a lock can be its fencing token: a resource that remembers the highest token ref
 
     MULTI; SET lock worker-7 NX PX 10000; RAFT.REVISION lock; EXEC     ->  OK, 8812101632
     RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
+
+Two changes leave the record of a key as it is. SWAPDB gives its revision to all keys of both databases. And a
+hash whose field has expired has a provisional revision until the field is removed, usually within a tick. No
+condition holds for such a hash, because more fields may have expired since its revision was read.
 """
 
-from respraft.commands.context import Context
+from typing import Final
+
+from respraft.commands.context import Context, DeadlineAhead
 from respraft.commands.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.commands.documentation import argument, own_command
+from respraft.commands.effects import PLACE_BITS
+from respraft.commands.limits import REVISIONS_LEVEL
 from respraft.commands.numbers import parse_int64
+from respraft.keyspace.record import parts_deadline_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
+
+_LAST_PLACE: Final = (1 << PLACE_BITS) - 1
+"""The place in an entry at which expired fields are removed. The place before it is the provisional one."""
 
 
 def revision_of(ctx: Context, key: bytes) -> int:
     """Return the revision of the last change of a key; 0 if there is no such key."""
     record = ctx.find(key)
-    return 0 if record is None else record.revision
+    if record is None:
+        return 0
+    last = max(record.revision, ctx.swap_revision())
+    return max(last, (last | _LAST_PLACE) - 1) if _has_expired_fields(ctx, key) else last
+
+
+def has_revision(ctx: Context, key: bytes, expected: int) -> bool:
+    """Tell whether a key has not changed since it had a revision."""
+    return _holds(ctx, key, expected, revision_of(ctx, key))
+
+
+def _holds(ctx: Context, key: bytes, expected: int, found: int) -> bool:
+    return found == expected and not (found and _has_expired_fields(ctx, key))
+
+
+def _has_expired_fields(ctx: Context, key: bytes) -> bool:
+    """Tell whether a key is a hash with expired fields that are not removed yet."""
+    stored = ctx.data.get(key)
+    if stored is None or ctx.level < REVISIONS_LEVEL:
+        return False
+    deadline = parts_deadline_of(stored)
+    if ctx.log_time_ms < deadline <= ctx.now_ms:
+        raise DeadlineAhead
+    return deadline <= ctx.now_ms
 
 
 @own_command(
@@ -50,7 +85,8 @@ def revision(ctx: Context, args: Args) -> int:
 def if_(ctx: Context, args: Args) -> Reply:
     """Run a command if a key still has a revision; revision 0 means that the key must be absent."""
     expected, found = parse_int64(args[2]), revision_of(ctx, args[1])
-    if found != expected:
-        raise ReplyError("CHANGED", f"the key has revision {found}. The command was not executed")
+    if not _holds(ctx, args[1], expected, found):
+        why = "fields of the key have expired" if found == expected else f"the key has revision {found}"
+        raise ReplyError("CHANGED", f"{why}. The command was not executed")
     reply: Reply = ctx.call_any(args[3:])
     return reply

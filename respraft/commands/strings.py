@@ -23,6 +23,7 @@ from respraft.commands.definition import (
 )
 from respraft.commands.effects import EXPIRED_EVENT, GENERIC_EVENT, STRING_EVENT
 from respraft.commands.expiry import TIME_UNITS, deadline_of_option, expire_at, remove_deadline
+from respraft.commands.limits import REVISIONS_LEVEL
 from respraft.commands.numbers import (
     INT64_MIN,
     add_long_doubles,
@@ -190,8 +191,11 @@ def append(ctx: Context, args: Args) -> int:
         length = ctx.write_string(key, None, addition, STRING_BYTES_MAX)
     else:
         length = ctx.string_length(key)
-        if not ctx.exists(key):
+        record = ctx.find(key)
+        if record is None:
             ctx.set_string(key, b"")
+        elif ctx.level >= REVISIONS_LEVEL:
+            ctx.set_deadline(key, record.deadline)  # For a new revision: WATCH sees a change, as in Redis.
     ctx.notify(STRING_EVENT, "append", key)
     return length
 

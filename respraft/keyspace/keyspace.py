@@ -63,6 +63,7 @@ but each one that is not compacted yet makes reads slower."""
 
 META_NUMBER: Final = b"keyspace/number"
 META_DATABASES: Final = b"keyspace/databases"
+META_SWAPS: Final = b"keyspace/swaps"
 META_SETTINGS: Final = b"keyspace/settings"
 
 
@@ -110,6 +111,9 @@ class Keyspace:
         order = self.meta(META_DATABASES) or bytes(range(DATABASES))
         self.databases = [self._by_number[number] for number in order]
         """By the number that clients use."""
+        swaps = self.meta(META_SWAPS) or bytes(8 * DATABASES)
+        self.swap_revisions = [int.from_bytes(swaps[at : at + 8], "big") for at in range(0, len(swaps), 8)]
+        """For each of these numbers the revision of its last SWAPDB, or 0."""
         self.executed = Executed(self._by_number[EXECUTED_REQUESTS])
         self.scripts = Scripts(self._by_number[SCRIPTS])
         self.libraries = Texts(self._by_number[LIBRARIES])
@@ -158,11 +162,13 @@ class Keyspace:
         """Take back what the present command has changed."""
         undo(self.journal)
 
-    def swap(self, first: int, second: int) -> None:
-        """Exchange two databases."""
+    def swap(self, first: int, second: int, revision: int) -> None:
+        """Exchange two databases. `revision` is their entry in `swap_revisions`."""
+        self.journal.append(_Swapped(self, first, second))
         databases = self.databases
         databases[first], databases[second] = databases[second], databases[first]
-        self.journal.append(_Swapped(self, first, second))
+        if first != second:
+            self.swap_revisions[first] = self.swap_revisions[second] = revision
 
     def commit(self, meta: Mapping[bytes, bytes]) -> None:
         """End a run. `meta` belongs to it: values that `meta()` returns from now on."""
@@ -281,6 +287,8 @@ class Keyspace:
         self._due = self._full = False
         self._meta[META_NUMBER] = self.number.to_bytes(8, "big")
         self._meta[META_DATABASES] = bytes([database.number for database in self.databases])
+        if any(self.swap_revisions):  # Earlier feature levels have no such row.
+            self._meta[META_SWAPS] = b"".join([each.to_bytes(8, "big") for each in self.swap_revisions])
         self._meta[META_SETTINGS] = self.settings.encode()
         besides: dict[bytes, bytes | None] = {META + name: value for name, value in self._meta.items()}
         cleared: list[tuple[bytes, bytes]] = []
@@ -312,16 +320,19 @@ class Keyspace:
 class _Swapped:
     """Two databases that were exchanged."""
 
-    __slots__ = ("_first", "_keyspace", "_second")
+    __slots__ = ("_first", "_keyspace", "_revisions", "_second")
 
     def __init__(self, keyspace: Keyspace, first: int, second: int) -> None:
         self._keyspace = keyspace
         self._first = first
         self._second = second
+        self._revisions = keyspace.swap_revisions[first], keyspace.swap_revisions[second]
 
     def undo(self) -> None:
         databases = self._keyspace.databases
         databases[self._first], databases[self._second] = databases[self._second], databases[self._first]
+        revisions = self._keyspace.swap_revisions
+        revisions[self._first], revisions[self._second] = self._revisions
 
 
 def _range(prefix: bytes) -> tuple[bytes, bytes]:
