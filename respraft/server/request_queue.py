@@ -262,7 +262,8 @@ class RequestQueue:
                 or spec.kind is Kind.LOCAL
                 or (spec.waits is not None and spec.waits.may_wait(args))
             ):
-                whole = None if alone else self._whole_transaction(client, position)
+                refused = isinstance(spec, ReplyError)
+                whole = None if alone or refused else self._whole_transaction(client, position)
                 if whole is None:
                     if position > start:
                         break
