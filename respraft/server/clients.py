@@ -47,6 +47,9 @@ LIGHT_COMMANDS: Final = 64
 LOCAL_COMMANDS_MAX: Final = 64
 """Maximum number of LOCAL and refused commands of one client in a turn."""
 
+NAME_BYTES_MAX: Final = 256
+"""A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
+
 _GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 
 
@@ -91,7 +94,7 @@ class ClientConnection(ClientSocket):
         self.tracking: Tracking | None = None
         self._ask: Ask | None = None  # What the LOCAL command in flight waits for.
         self._submitted = 0  # Number of commands in the group in flight.
-        self._group: CommandGroup | None = None  # The last one. None: a later command needed no group.
+        self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
         self._limits = limits
         self._authenticated = True
         self._stranger = False  # True: the client has never logged in, and has low limits.
@@ -316,7 +319,7 @@ class ClientConnection(ClientSocket):
             self._send(self._transport, b"".join(out))
         self.commands_total += taken
         if taken:
-            self.last_command = commands[taken - 1][0]
+            self.last_command = commands[taken - 1][0][:NAME_BYTES_MAX]
             if self.show is not None:
                 self.show(self, commands[:taken])
         queue.drop(taken)
@@ -392,7 +395,6 @@ class ClientConnection(ClientSocket):
     def _await(self, reply: Deferred) -> None:
         """Answer the client when a reply is there."""
         self.in_flight = True
-        self._group = None
         self._queue.waits = True
         self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
@@ -405,17 +407,18 @@ class ClientConnection(ClientSocket):
         self.in_flight = self._queue.waits = False
         self._turns.answered(self._submitted)
         self._submitted = 0
+        group, self._group = self._group, None
         if self._transport is None:
             return
         if self.tracking is not None:
             self._owner.tracking.answered(self, answer)
-        if self._slow_log.without_client and self._group is not None:
-            self._slow_log.answered(self, self._group)
+        if self._slow_log.without_client and group is not None:
+            self._slow_log.answered(self, group)
         ask, self._ask = self._ask, None
         replies = answer.replies
         if len(replies) == 1 and replies[0] is WRITES:
-            assert self._group is not None, "this is the reply to it"
-            self.run_again(original(self._group.reads[0][1]))
+            assert group is not None, "this is the reply to it"
+            self.run_again(original(group.reads[0][1]))
             return
         error = None if answer.refusal is None else self._owner.refusal_error(answer.refusal)
         if ask is not None:
@@ -423,8 +426,8 @@ class ClientConnection(ClientSocket):
             self.renew_check()
         elif error is not None:
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
-        elif self.user is not self._asked_as and self._group is not None:
-            data = self._encode(still_allowed(self._group, replies, self._queue.check))
+        elif self.user is not self._asked_as and group is not None:
+            data = self._encode(still_allowed(group, replies, self._queue.check))
         elif replies and replies[0] is _GONE:
             self._queue.clear()
             data = b""
