@@ -5,14 +5,18 @@ allowed if one selector allows it with all of its keys and channels.
 
 A user is stored as text: the rules in their normal form, as ACL LIST shows them. Later releases may have more
 commands. They are then a part of the categories, and of `+@all`.
+
+`stored_form` refuses rules that would not be read back as they are. Releases up to 0.2.0 stored such rules.
+`load_user` keeps the passwords of such a user, and those of its rights that are certain.
 """
 
 import hmac
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache
 from hashlib import sha256
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from respraft.commands.definition import INTERNAL, NO_AUTH, Args, Definition, defined
@@ -46,6 +50,14 @@ CATEGORIES: Final = (
 )
 """In the order of ACL CAT."""
 
+RULES_LEVEL: Final = 2
+"""The feature level from which a rule about a category changes earlier rules about single commands, and from
+which all reads of a transaction are checked."""
+
+STORED_LEVEL: Final = 3
+"""The feature level from which only rules in their normal form are stored and loaded. From it on, a first
+argument may have any byte, and the normal form knows that RAFT commands have two spellings."""
+
 USER_BYTES_MAX: Final = 64 << 10
 """Length of the rules of a user. Every node keeps all of them in memory."""
 
@@ -59,6 +71,24 @@ _WRITES: Final = 2
 _ALL: Final = "@all"
 _HASH: Final = re.compile("[0-9a-f]{64}")
 _SPACES: Final = re.compile(rb"[\s\0]")
+
+_RAFT: Final = "raft"
+_NAMED: Final = re.compile(rb"[+-](?!@all\Z)[a-z0-9@|._-]+")
+"""A rule about a command or a category, except `@all`."""
+
+
+def _selector_form(space: bytes) -> bytes:
+    """Return an expression for the normal form of a selector, with this expression between its rules."""
+    keys = rb"(?:(?:%[RW]~|~(?!\* ))[^ ]*_)*(?:~\*_)?"
+    channels = rb"(?:&\*|resetchannels(?:_&[^ ]*)*)"
+    commands = rb"_[+-]@all(?:_[+-](?!@all\b)[^ ]+)*"
+    return (keys + channels + commands).replace(b"_", space)
+
+
+_NORMAL_FORM: Final = re.compile(
+    rb"(?:on|off)(?: nopass)?(?: (?:skip-)?sanitize-payload)?(?: #[0-9a-f]{64})* %b(?: \(%b\))*"
+    % (_selector_form(b" "), _selector_form(rb"(?<!\)) "))
+)
 
 _CHANNELS: Final = {
     b"SUBSCRIBE": False,
@@ -96,9 +126,9 @@ class _Pattern(NamedTuple):
 class Selector:
     """Commands, keys and channels that belong together."""
 
-    def __init__(self, *, as_in_0_1_0: bool) -> None:
-        """Allow nothing. `as_in_0_1_0`: see `User`."""
-        self._as_in_0_1_0 = as_in_0_1_0
+    def __init__(self, level: int) -> None:
+        """Allow nothing. `level`: see `User`."""
+        self._level = level
         self.all_keys = False
         self.all_channels = False
         self._patterns: list[_Pattern] = []
@@ -172,16 +202,26 @@ class Selector:
 
     def describe(self) -> dict[bytes, bytes]:
         """Return the rules for ACL GETUSER."""
-        keys = b"~*" if self.all_keys else b" ".join([_pattern_text(each) for each in self._patterns])
-        channels = b"&*" if self.all_channels else b" ".join([b"&" + each for each in self._channels])
-        return {b"commands": " ".join(self._commands).encode(), b"keys": keys, b"channels": channels}
+        parts = {b"commands": self._command_rules(), b"keys": self._key_rules()}
+        return {
+            name: b" ".join(rules) for name, rules in (parts | {b"channels": self._channel_rules()}).items()
+        }
 
-    def text(self) -> bytes:
-        """Return the rules for ACL LIST."""
-        words = self.describe()
-        channels = words[b"channels"] if self.all_channels else b"resetchannels " + words[b"channels"]
-        parts = (words[b"keys"], channels.strip(), words[b"commands"])
-        return b" ".join([part for part in parts if part])
+    def rules(self) -> list[bytes]:
+        """Return the rules in their normal form."""
+        reset = [] if self.all_channels else [b"resetchannels"]
+        return [*self._key_rules(), *reset, *self._channel_rules(), *self._command_rules()]
+
+    def _key_rules(self) -> list[bytes]:
+        rules = [_pattern_text(each) for each in self._patterns]
+        # `%RW~*` becomes `~*`, and no pattern may follow that.
+        return [b"~*"] if self.all_keys or (b"~*" in rules and self._level >= STORED_LEVEL) else rules
+
+    def _channel_rules(self) -> list[bytes]:
+        return [b"&*"] if self.all_channels else [b"&" + each for each in self._channels]
+
+    def _command_rules(self) -> list[bytes]:
+        return [rule.encode("latin-1" if self._level >= STORED_LEVEL else "utf-8") for rule in self._commands]
 
     def _add_pattern(self, rule: bytes) -> None:
         if self.all_keys:
@@ -214,6 +254,8 @@ class Selector:
         """Append a rule, and remove those that it replaces."""
         self._allowed = {}
         name = rule[1:]
+        if not name:
+            raise ValueError(_WRONG_FORM)
         if name == _ALL:
             self._commands = [rule]
             return
@@ -222,7 +264,9 @@ class Selector:
         ]
         command = name.partition("|")[0]
         before = self._commands
-        if name[0] != "@" or self._as_in_0_1_0:
+        if command.startswith(_RAFT) and self._level >= STORED_LEVEL:  # Rules about other spellings count.
+            before = [each for each in before if each[1:].startswith((_RAFT, "@"))]
+        elif name[0] != "@" or self._level < RULES_LEVEL:
             before = [each for each in before if each[1:] == command or each[1] == "@"]
         if before[-1] not in (f"{rule[0]}{_ALL}", f"{rule[0]}{command}"):  # Otherwise it changes nothing.
             self._commands.append(rule)
@@ -233,33 +277,40 @@ class Selector:
         if allowed is None:
             allowed = bool(definition.flags & NO_AUTH) or self._rules_for(definition)[-1][0] == "+"
             self._allowed[definition.name] = allowed
-        if allowed or len(args) < 2:
+        place = 2 if definition.name.startswith(b"RAFT|") else 1
+        if allowed or len(args) <= place or (self._level < STORED_LEVEL and not args[place].isascii()):
             return allowed
-        rule = f"+{definition.full_name}|{args[1].decode('latin-1').lower()}"
-        if rule not in self._commands:
+        first = args[place].lower().decode("latin-1")
+        rules = [rule for name in _spellings(definition) if (rule := f"+{name}|{first}") in self._commands]
+        if not rules:
             return False
-        return self._as_in_0_1_0 or self._rules_for(definition, rule)[-1] == rule
+        return self._level < RULES_LEVEL or self._rules_for(definition, *rules)[-1] in rules
 
     def _rules_for(self, definition: Definition, *others: str) -> list[str]:
         """Return the rules about a command, and those of `others` that are there. The last one counts."""
-        name = definition.full_name
-        named = {_ALL, name, name.partition("|")[0], *(f"@{category}" for category in categories(definition))}
+        named = {_ALL, *(f"@{category}" for category in categories(definition))}
+        for name in _spellings(definition):
+            named |= {name, name.partition("|")[0]}
         return [rule for rule in self._commands if rule[1:] in named or rule in others]
 
 
 class User:
     """A user with all rules. It does not change."""
 
-    def __init__(self, name: bytes, *, as_in_0_1_0: bool = False) -> None:
+    def __init__(self, name: bytes, *, level: int = STORED_LEVEL) -> None:
         """Begin with a user that may do nothing.
 
         Args:
             name: Of the user.
-            as_in_0_1_0: A rule about a category does not change earlier rules about single commands. All
-                nodes of a cluster must allow the same. So this counts until all have a newer release.
+            level: The feature level of the cluster. All nodes must store and allow the same, whatever their
+                release is.
         """
         self.name: Final = name
-        self.as_in_0_1_0: Final = as_in_0_1_0
+        self.level: Final = level
+        self.unreadable = False
+        """The stored rules cannot be loaded. The user has those that are certain."""
+        self.doubtful: list[Selector] = []
+        """The commands that an unreadable user may have been meant to run."""
         self.reset()
 
     def reset(self) -> None:
@@ -276,15 +327,20 @@ class User:
 
     def new_selector(self) -> Selector:
         """Return a selector that allows nothing."""
-        return Selector(as_in_0_1_0=self.as_in_0_1_0)
+        return Selector(self.level)
 
     @property
     def may_do_all(self) -> bool:
         """Whether nothing is forbidden."""
-        return any(
+        return not self.unreadable and any(
             selector.all_commands and selector.all_keys and selector.all_channels
             for selector in self.selectors
         )
+
+    @property
+    def stops_older_nodes(self) -> bool:
+        """Whether the cluster may have nodes that fail when a log entry names this user."""
+        return self.unreadable and self.level < STORED_LEVEL
 
     def has_password(self, password: bytes) -> bool:
         """Tell whether a password is right. The time does not tell how much of it is."""
@@ -325,12 +381,15 @@ class User:
             flags.append("nopass")
         return [*flags, self.payloads] if self.payloads else flags
 
-    def text(self) -> bytes:
-        """Return the rules in their normal form."""
-        first, *others = self.selectors
+    def rules(self) -> list[bytes]:
+        """Return the rules in their normal form. Each further selector is one rule."""
+        first, *others = [selector.rules() for selector in self.selectors]
         words = [*self.flags(), *(f"#{password}" for password in self.passwords)]
-        rules = [" ".join(words).encode(), first.text(), *(b"(%b)" % other.text() for other in others)]
-        return b" ".join(rules)
+        return [*map(str.encode, words), *first, *(b"(%b)" % b" ".join(other) for other in others)]
+
+    def text(self) -> bytes:
+        """Return the rules as ACL LIST shows them."""
+        return b" ".join(self.rules())
 
 
 def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
@@ -344,13 +403,14 @@ def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
     Raises:
         ReplyError: A rule is wrong.
     """
-    copy = User(user.name, as_in_0_1_0=user.as_in_0_1_0)
-    for rule in _split(user.text()):
-        _change(copy, rule)
+    try:
+        copy = _parsed(user.name, user.text(), user.level)
+    except ValueError:
+        raise unreadable_error(user.name) from None
     for rule in _joined(rules):
         try:
             if known_only:
-                _check_names(rule)
+                _check_names(rule, user.level)
             _change(copy, rule)
         except ValueError as error:
             shown = quoted(rule) if rule[:1] not in (b">", b"<") else "(a password)"
@@ -360,12 +420,43 @@ def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
     return copy
 
 
-def parse_user(name: bytes, text: bytes, *, as_in_0_1_0: bool) -> User:
-    """Return the user that `User.text` has described."""
-    user = User(name, as_in_0_1_0=as_in_0_1_0)
-    for rule in _split(text):
-        _change(user, rule)
-    return user
+def stored_form(user: User) -> bytes:
+    """Return the text that the state keeps of a user.
+
+    Raises:
+        ReplyError: Other rules, or none, would be loaded from it.
+    """
+    text = user.text()
+    has_same_rules = is_normal(text) and list(_split(text)) == user.rules()
+    if has_same_rules and not load_user(user.name, text, level=user.level).unreadable:
+        return text
+    raise ReplyError(
+        "ERR",
+        f"the rules of user '{quoted(user.name)}' cannot be stored, because they would be loaded as other "
+        "rules. No rule may contain a space, end with ')' inside a selector, or add a pattern to '%RW~*'",
+    )
+
+
+def load_user(name: bytes, text: bytes, *, level: int) -> User:
+    """Return the user that `User.text` has described, or one that is `unreadable`."""
+    if level < STORED_LEVEL or is_normal(text):
+        with suppress(ValueError, ReplyError):
+            return _parsed(name, text, level)
+    return _salvaged(name, text, level)
+
+
+def unreadable_error(name: bytes) -> ReplyError:
+    """Return the error for what an unreadable user prevents while some nodes have an older release."""
+    return ReplyError(
+        "ERR",
+        f"the stored rules of user '{quoted(name)}' cannot be loaded. Repair the user with ACL SETUSER or "
+        "ACL DELUSER, or upgrade all nodes",
+    )
+
+
+def is_normal(text: bytes) -> bool:
+    """Tell whether stored rules have the normal form. That is much quicker than to load them."""
+    return _NORMAL_FORM.fullmatch(text) is not None
 
 
 def hash_of(password: bytes) -> str:
@@ -387,6 +478,65 @@ def all_categories() -> dict[str, frozenset[str]]:
         for definition in defined()
         if definition.full_name not in found and not definition.flags & INTERNAL
     }
+
+
+def _spellings(definition: Definition) -> tuple[str, ...]:
+    """Return the names that rules may have for a command: `raft|node` and `raft.node` are one command."""
+    name = definition.full_name
+    if name.startswith((f"{_RAFT}|", f"{_RAFT}.")):
+        word = name[len(_RAFT) + 1 :]
+        subcommand = f"{_RAFT}|{word}".upper().encode()
+        if any(each.name == subcommand for each in defined()):
+            return f"{_RAFT}|{word}", f"{_RAFT}.{word}"
+    return (name,)
+
+
+def _parsed(name: bytes, text: bytes, level: int) -> User:
+    user = User(name, level=level)
+    for rule in _split(text):
+        _change(user, rule)
+    return user
+
+
+def _salvaged(name: bytes, text: bytes, level: int) -> User:
+    """Return a user with the part of unreadable rules that is certain.
+
+    Flags, passwords, keys and channels come first, and contain no spaces. But any word behind `+select|0` may
+    be the rest of this argument, and a selector may seem to end too early. So from the first such rule on,
+    only words that forbid something count. `-@all` is no such word: it can only be the first command rule.
+    """
+    words = text.split(b" ")
+    certain = list(takewhile(_is_certain, words))
+    rest = words[len(certain) :]
+    in_selector = bool(rest) and rest[0][:1] == b"("
+    denials = [] if in_selector else [word for word in rest if word[:1] == b"-" and _NAMED.fullmatch(word)]
+    user = User(name, level=level)
+    for word in (*certain, *denials):
+        with suppress(ValueError, ReplyError):
+            _change(user, word)
+    user.unreadable, user.doubtful = True, _commands_in(words, level)
+    return user
+
+
+def _is_certain(word: bytes) -> bool:
+    has_argument = word[:1] == b"+" and b"|" in word and word[1:].decode("latin-1") not in published()
+    return word[:1] != b"(" and not has_argument
+
+
+def _commands_in(words: list[bytes], level: int) -> list[Selector]:
+    """Return selectors with the commands that unreadable rules allow if each word is taken for a rule."""
+    selectors: list[Selector] = []
+    begins = True
+    for word in words:
+        begins = begins or word[:1] == b"("
+        rule = word.rstrip(b")")
+        if begins and rule in (b"+@all", b"-@all"):
+            selectors.append(Selector(level))
+            selectors[-1].change(rule)
+            begins = False
+        elif selectors and _NAMED.fullmatch(rule):
+            selectors[-1].change(rule)
+    return selectors
 
 
 def _change(user: User, rule: bytes) -> None:
@@ -433,16 +583,18 @@ def _hash(text: bytes) -> str:
     return password
 
 
-def _check_names(rule: bytes) -> None:
-    """Raise ValueError if a rule names a command or a category that does not exist."""
+def _check_names(rule: bytes, level: int) -> None:
+    """Raise ValueError if a rule names a command or a category that does not exist, or a wrong argument."""
     if rule[:1] == b"(":
         for part in rule[1:-1].split():
-            _check_names(part)
+            _check_names(part, level)
     if rule[:1] not in (b"+", b"-"):
         return
     known = all_categories()
     name = rule[1:].decode("latin-1").lower()
     if name == _ALL or name in known or (name[:1] == "@" and name[1:] in CATEGORIES):
+        return
+    if any(each.startswith(f"{name}|") for each in known):  # RAFT and SENTINEL
         return
     command, _, argument = name.rpartition("|")
     if command not in known or rule[:1] == b"-":
@@ -453,6 +605,10 @@ def _check_names(rule: bytes) -> None:
         raise ValueError(_WRONG_FORM)
     if any(each.startswith(f"{command}|") for each in known):
         raise ValueError(_UNKNOWN)
+    if _SPACES.search(rule):
+        raise ValueError("A first argument can't contain spaces or null characters")
+    if level < STORED_LEVEL and not rule.isascii():
+        raise ValueError(f"A first argument that is not ASCII needs feature level {STORED_LEVEL}")
 
 
 def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:

@@ -14,7 +14,16 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.columns import Columns
-from respraft.commands.access_rules import COMMAND, KEY, Denial, User, parse_user
+from respraft.commands.access_rules import (
+    COMMAND,
+    KEY,
+    RULES_LEVEL,
+    STORED_LEVEL,
+    Denial,
+    User,
+    is_normal,
+    load_user,
+)
 from respraft.commands.context import Context
 from respraft.commands.definition import CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.texts import Texts
@@ -28,10 +37,6 @@ batch."""
 DEFAULT: Final = b"default"
 """The user of connections that have not logged in as another one."""
 
-RULES_LEVEL: Final = 2
-"""The feature level from which a rule about a category changes earlier rules about single commands, and from
-which all reads of a transaction are checked."""
-
 
 class Users:
     """The users of a state, with their rules."""
@@ -42,17 +47,43 @@ class Users:
         self.level = 1
         """Feature level of the cluster."""
         self._changes = -1
-        self._users: dict[bytes, User | None] = {}
+        self._users: dict[bytes, User] = {}  # Only users that exist, because clients choose the names.
+        self._names: frozenset[bytes] | None = None
         self._limited_default: User | None = None
+        self._unreadable: list[bytes] = []
+        self._examined = (-1, 0)  # `changes` and the level when `_unreadable` was made.
 
     def __getitem__(self, name: bytes) -> User | None:
-        """Return a user, or None."""
+        """Return a user, or None. The row cache keeps the name until the next log entry or read."""
         self._renew()
-        if name not in self._users:
+        user = self._users.get(name)
+        if user is None:
             text = self._texts.get(name)
-            as_in_0_1_0 = self.level < RULES_LEVEL
-            self._users[name] = None if text is None else parse_user(name, text, as_in_0_1_0=as_in_0_1_0)
-        return self._users[name]
+            if text is not None:
+                user = self._users[name] = load_user(name, text, level=self.level)
+        return user
+
+    def has(self, name: bytes) -> bool:
+        """Tell whether a user is stored. No cache keeps the name."""
+        self._renew()
+        if self._names is None:
+            self._names = frozenset(self._texts.names())
+        return name in self._names
+
+    @property
+    def unreadable(self) -> list[bytes]:
+        """The names of the users whose stored rules cannot be loaded, sorted."""
+        changes, level = self._examined
+        if changes != self.changes:
+            self._examined = (self.changes, self.level)
+            names = self._unreadable if level >= STORED_LEVEL else self.names()  # No others can be added.
+            self._unreadable = [name for name in names if self._is_unreadable(name)]
+        return self._unreadable
+
+    def _is_unreadable(self, name: bytes) -> bool:
+        text = self._texts.get(name)
+        user = None if text is None or is_normal(text) else self[name]
+        return user is not None and user.unreadable
 
     @property
     def limited_default(self) -> User | None:
@@ -72,9 +103,18 @@ class Users:
     def _renew(self) -> None:
         if self._changes != self.changes:
             self._changes = self.changes
-            self._users = {}
+            self._users, self._names = {}, None
             user = self[DEFAULT]
-            self._limited_default = None if user is None or user.may_do_all else user
+            self._limited_default = None if user is None or _is_unchecked(user) else user
+
+
+def _is_unchecked(default: User) -> bool:
+    """Tell whether the commands of the user `default` run without a check when they are applied.
+
+    If its rules are unreadable, older releases execute and acknowledge the writes of open connections. These
+    must replay. So only the client's node checks them (`Accounts`).
+    """
+    return default.may_do_all or default.stops_older_nodes
 
 
 def attributed(user: User, definition: Definition, args: Args) -> Args:
@@ -91,7 +131,7 @@ def all_attributed(user: User, commands: list[Args]) -> list[Args]:
 
     The rules may have changed since the client has sent them. So reads are checked again, too.
     """
-    if user.name == DEFAULT and user.may_do_all:
+    if user.name == DEFAULT and _is_unchecked(user):
         return commands
     return [[AS, user.name, *args] for args in commands]
 

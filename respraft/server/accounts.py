@@ -8,20 +8,21 @@ not know the last change of the rules yet, so writes are checked again when they
 """
 
 import itertools
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from respraft.commands.access_rules import User, changed
-from respraft.commands.definition import Args, Definition
+from respraft.commands.access_rules import STORED_LEVEL, Denial, User, changed, unreadable_error
+from respraft.commands.definition import CALLS, Args, Definition
 from respraft.commands.effects import USERS_CHANGED
 from respraft.commands.table import CommandTable
 from respraft.commands.transactions import NAME as TRANSACTION
-from respraft.commands.users import DEFAULT, Users, original, refuse
+from respraft.commands.users import DEFAULT, Users, needs_check, original, refuse
 from respraft.node.interface import EffectReceiver
 from respraft.replica.command_group import CommandGroup
-from respraft.resp.errors import ReplyError, wrong_password
+from respraft.resp.errors import ReplyError, quoted, wrong_password
 from respraft.resp.replies import Reply
 from respraft.server.effects import EffectQueue
 
@@ -34,7 +35,12 @@ MERGED_ENTRIES: Final = 10
 AUTH: Final = "auth"
 """Reason of an entry: a wrong password."""
 
+LOGGED_BYTES_MAX: Final = 1024
+"""An entry has only the beginning of a longer key, channel or user name, because clients choose them."""
+
 _ALL: Final = (b"on", b"nopass", b"~*", b"&*", b"+@all")
+
+_log: Final = logging.getLogger("respraft.acl")
 
 
 class Caller(Protocol):
@@ -104,6 +110,7 @@ class Accounts(EffectReceiver):
         self._keeps_channels: Callable[[Any], bool] = lambda _client: True
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
+        self._reported: list[bytes] = []  # Unreadable users.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
 
@@ -129,7 +136,12 @@ class Accounts(EffectReceiver):
         effects.listen(self, USERS_CHANGED)
 
     def __getitem__(self, name: bytes) -> User | None:
-        """Return a user, or None."""
+        """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""
+        users = self._users()
+        return self.present(name) if name == DEFAULT or (users is not None and users.has(name)) else None
+
+    def present(self, name: bytes) -> User | None:
+        """Return a user that is known or about to be stored, or None. This reads no other user's name."""
         users = self._users()
         user = None if users is None else users[name]
         return self._of_configuration if user is None and name == DEFAULT else user
@@ -137,7 +149,7 @@ class Accounts(EffectReceiver):
     @property
     def default(self) -> User:
         """The user of connections that have not logged in as another one."""
-        user = self[DEFAULT]
+        user = self.present(DEFAULT)
         assert user is not None, "it always exists"
         return user
 
@@ -145,6 +157,29 @@ class Accounts(EffectReceiver):
     def is_open(self) -> bool:
         """Whether a new connection may run commands without a password."""
         return self.default.enabled and self.default.without_password
+
+    @property
+    def level(self) -> int:
+        """The feature level by which rules are stored."""
+        users = self._users()
+        return STORED_LEVEL if users is None else users.level
+
+    @property
+    def unreadable(self) -> list[bytes]:
+        """The names of the users whose stored rules cannot be loaded."""
+        users = self._users()
+        return [] if users is None else users.unreadable
+
+    def report_unreadable(self) -> None:
+        """Log each unreadable user once."""
+        reported, self._reported = self._reported, self.unreadable
+        for name in sorted({*self._reported} - {*reported}):
+            _log.error(
+                "the stored ACL rules of user %r cannot be loaded. The user keeps its passwords, and only "
+                "the rights that are certain. Look at them with ACL GETUSER, and repair the user with "
+                "ACL SETUSER or ACL DELUSER",
+                quoted(name),
+            )
 
     def all(self) -> list[User]:
         """Return all users, by name."""
@@ -164,6 +199,20 @@ class Accounts(EffectReceiver):
             raise wrong_password()
         return user
 
+    def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
+        """Return why a user may not run a command, or None.
+
+        Somebody must be able to repair an unreadable user. If nobody else can, a user may run ACL SETUSER
+        whose unreadable rules seem to allow it.
+        """
+        denial = user.denial(definition, args)
+        if denial is None or definition.name != b"ACL|SETUSER":
+            return denial
+        if all(selector.denial(definition, args) for selector in user.doubtful):
+            return denial
+        able = [each for each in self.all() if each.enabled and (each.without_password or each.passwords)]
+        return denial if any(each.denial(definition, args) is None for each in able) else None
+
     def check_for(
         self, client: Caller, *, at_exec: bool = False
     ) -> Callable[[Args], Definition | ReplyError]:
@@ -177,9 +226,9 @@ class Accounts(EffectReceiver):
             definition = check(args)
             if isinstance(definition, ReplyError):
                 return definition
-            denial = user.denial(definition, args)
+            denial = self.denial(user, definition, args)
             if denial is None:
-                return definition
+                return unreadable_error(user.name) if _needs_repair(user, definition) else definition
             in_transaction = at_exec or client.transaction is not None
             self._note(client, denial.reason, denial.object, client.user.name, in_transaction=in_transaction)
             return refuse(definition, denial)
@@ -211,7 +260,7 @@ class Accounts(EffectReceiver):
         users = self._users()
         self._known = 0 if users is None else users.changes
         for client in list(self._clients()):
-            user = self[client.user.name]
+            user = self.present(client.user.name)
             if user is client.user:
                 continue
             client.user = user or User(client.user.name)  # A new one has no rights.
@@ -224,6 +273,7 @@ class Accounts(EffectReceiver):
     ) -> None:
         """Add an entry to ACL LOG."""
         now_ms = self._now_ms()
+        what, user = what[:LOGGED_BYTES_MAX], user[:LOGGED_BYTES_MAX]
         context = "multi" if in_transaction else "toplevel"
         for entry in itertools.islice(self.log, MERGED_ENTRIES):
             same = (entry.reason, entry.context, entry.object, entry.user) == (reason, context, what, user)
@@ -238,6 +288,13 @@ class Accounts(EffectReceiver):
         self.log.appendleft(LogEntry(number, reason, context, what, user, now_ms, now_ms, described))
         while len(self.log) > self._log_max():
             self.log.pop()
+
+
+def _needs_repair(user: User, definition: Definition) -> bool:
+    """Tell whether a command needs a check in the log, which older nodes cannot make for this user."""
+    if not user.stops_older_nodes:
+        return False
+    return bool(definition.flags & CALLS) if user.name == DEFAULT else needs_check(definition)
 
 
 def still_allowed(

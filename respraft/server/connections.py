@@ -277,6 +277,7 @@ class Connections(ABC):
     def _tick(self) -> None:
         self._loop.call_later(PERIOD_S, self._tick)
         self.lately.tick()
+        self.accounts.report_unreadable()
         self._close_idle()
 
     def _close_idle(self) -> None:

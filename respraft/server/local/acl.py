@@ -6,8 +6,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.commands.access_rules import CATEGORIES, User, all_categories, changed, has_spaces, hash_of
-from respraft.commands.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
+from respraft.commands.access_rules import (
+    CATEGORIES,
+    RULES_LEVEL,
+    User,
+    all_categories,
+    changed,
+    has_spaces,
+    hash_of,
+    load_user,
+    stored_form,
+)
+from respraft.commands.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
 from respraft.commands.help import help_reply
 from respraft.commands.numbers import parse_int64
 from respraft.commands.users import DEFAULT
@@ -23,6 +33,10 @@ LOG_SHOWN: Final = 10
 """Entries that ACL LOG shows by default."""
 
 _FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
+
+_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
+_WRAPPER_WORDS: Final = 3
+"""These commands run the command that follows their first words."""
 
 _NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL "
@@ -71,9 +85,12 @@ def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 
 def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
     """Return what changes the rules of a user on all nodes. Raise ReplyError if a rule is wrong."""
-    user = server.accounts[name] or User(name)
-    changed(user, rules, known_only=True)
-    command = [b"ACL", b"SETUSER", name, user.text(), *map(_without_password, rules)]
+    user = server.accounts.present(name) or User(name)
+    base = user.text()
+    stored_form(changed(load_user(name, base, level=server.accounts.level), rules, known_only=True))
+    command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
+    if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
+        return _change(server, [b"ACL", b"DELUSER", name], command)
     return _change(server, command)
 
 
@@ -156,7 +173,13 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
     definition = server.table.check(words)
     if isinstance(definition, ReplyError):
         raise definition
-    denial = user.denial(definition, words)
+    denial = server.accounts.denial(user, definition, words)
+    while denial is None and definition.name in _WRAPPERS:
+        words = words[_WRAPPER_WORDS:]
+        inner = server.table.check(words)
+        if not isinstance(inner, Definition):
+            break
+        definition, denial = inner, user.denial(inner, words)
     if denial is None:
         return OK
     what = "run" if denial.reason == "command" else "access"
@@ -181,7 +204,15 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
 def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Write all users to the ACL file of this node."""
     path = _file(server)
-    text = b"".join([_line(user) + b"\n" for user in server.accounts.all()])
+    everybody = server.accounts.all()
+    for user in everybody:
+        if _line(user).split() != _line(user).split(b" "):
+            raise ReplyError(
+                "ERR",
+                f"user '{quoted(user.name)}' has an empty name or white space in a rule, so ACL LOAD could "
+                "not read its line. Change or delete this user. Nothing was saved",
+            )
+    text = b"".join([_line(user) + b"\n" for user in everybody])
     try:
         with new_file(path) as file:
             file.write(text)
@@ -203,20 +234,20 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     except OSError as error:
         raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
     found: dict[bytes, bytes] = {}
+    level = max(server.accounts.level, RULES_LEVEL)
     for number, line in enumerate(lines, 1):
         words = line.split()
         if not words or words[0].startswith(b"#"):
             continue
         place = f"{path}:{number}"
-        if words[0] != b"user" or len(words) < 2:
+        if words[0] != b"user" or len(words) < 2 or has_spaces(words[1]):
             raise ReplyError("ERR", f"{place}: a line must begin with 'user' and a name. Nothing was changed")
         if words[1] in found:
             raise ReplyError("ERR", f"{place}: user '{quoted(words[1])}' is there twice. Nothing was changed")
         try:
-            user = changed(User(words[1]), words[2:], known_only=True)
+            found[words[1]] = stored_form(changed(User(words[1], level=level), words[2:], known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
-        found[words[1]] = user.text()
     return _change(server, [b"ACL", b"LOAD", *(word for pair in found.items() for word in pair)])
 
 
@@ -226,9 +257,9 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return help_reply("ACL", _HELP)
 
 
-def _change(server: ServerView, command: Args) -> Ask:
+def _change(server: ServerView, *commands: Args) -> Ask:
     """Return what changes the rules. The client gets the reply when all connected nodes use the new ones."""
-    return Ask(lambda replies: server.when_all_know(replies[0]), writes=[command])
+    return Ask(lambda replies: server.when_all_know(replies[-1]), writes=commands)
 
 
 def _line(user: User) -> bytes:

@@ -6,7 +6,7 @@ from typing import Final
 
 import pytest
 
-from respraft.commands.access_rules import CATEGORIES, User, changed
+from respraft.commands.access_rules import CATEGORIES, STORED_LEVEL, User, changed, load_user, stored_form
 from respraft.commands.definition import Definition
 from respraft.server.local import COMMANDS
 from tests.unit.commands.redis_server import RedisServer, reference
@@ -67,5 +67,31 @@ def test_made_up_rules_allow_what_redis_allows(redis: RedisServer, seed: int) ->
 def test_a_category_forbids_also_what_was_allowed_by_name(rules: str, line: str) -> None:
     assert not is_allowed(changed(User(b"x"), rules.encode().split(), known_only=True), line)
     # With a node of release 0.1.0 in the cluster, all nodes must allow what that node allows.
-    old = changed(User(b"x", as_in_0_1_0=True), rules.encode().split(), known_only=True)
+    old = changed(User(b"x", level=1), rules.encode().split(), known_only=True)
     assert is_allowed(old, line)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_last_rule_about_any_spelling_of_a_raft_command_counts(seed: int) -> None:
+    add, remove, backup, once = ("NODE ADD", "NODE REMOVE", "BACKUP BEGIN", "ONCE a 1 PING")
+    concerned = {
+        **dict.fromkeys(("raft", "@admin", "@dangerous"), (add, remove, backup)),
+        **dict.fromkeys(("raft.node", "raft|node", "RAFT|Node"), (add, remove)),
+        **dict.fromkeys(("raft.backup", "raft|backup"), (backup,)),
+        "@all": (add, remove, backup, once),
+        "raft.once": (once,),
+        "raft.node|add": (add,),
+    }
+    rng = Random(seed)
+    for _ in range(200):
+        user, allowed, rules = User(b"x"), set(), []
+        for name in rng.choices(list(concerned), k=rng.randint(1, 6)):
+            sign = "+" if name == "raft.node|add" else rng.choice("+-")
+            rules.append(sign + name)
+            text = stored_form(changed(user, [rules[-1].encode()], known_only=True))
+            user = load_user(b"x", text, level=STORED_LEVEL)
+            allowed = allowed | {*concerned[name]} if sign == "+" else allowed - {*concerned[name]}
+        assert is_allowed(user, f"RAFT.{once}") == (once in allowed), rules
+        for line in (add, remove, backup):
+            spelled = (f"RAFT.{line}", f"RAFT {line}", f"Raft {line.lower()}")
+            assert [is_allowed(user, each) for each in spelled] == [line in allowed] * 3, (rules, line)

@@ -6,11 +6,11 @@
 import pytest
 
 from respraft.columns import Columns
-from respraft.commands.access_rules import User, changed
+from respraft.commands.access_rules import RULES_LEVEL, User, changed
 from respraft.commands.definition import Definition, keys_of
 from respraft.commands.key_uses import key_uses
 from respraft.commands.transactions import encode_transaction
-from respraft.commands.users import AS, RULES_LEVEL, attributed
+from respraft.commands.users import AS, attributed
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.local import COMMANDS

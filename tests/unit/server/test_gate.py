@@ -1,7 +1,9 @@
 """Clients that have not logged in, and clients on other machines if there is no password."""
 
 import asyncio
+import gc
 import tempfile
+import tracemalloc
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -16,11 +18,13 @@ from respraft.replica.answer import Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.server.clients import ClientConnection
+from respraft.server.accounts import LOGGED_BYTES_MAX
+from respraft.server.clients import NAME_BYTES_MAX, ClientConnection
 from respraft.server.connections import Connections
 from respraft.server.gate import COMMANDS_MAX, DENIED_COMMANDS_MAX, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX
 from respraft.server.local import COMMANDS, execute
 from respraft.server.local.view import LocalReply
+from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.redis_server import RedisServer
 from tests.unit.server.local.fakes import CONFIG, FakeServer, make_effects
 
@@ -315,3 +319,37 @@ def test_repeated_problems_of_a_client_are_logged_once(
     serving(config(), scenario)
     [record] = caplog.records
     assert record.getMessage().startswith(said)
+
+
+def test_failed_logins_and_unknown_commands_keep_only_the_beginnings_of_names() -> None:
+    def scenario(server: Server) -> None:
+        client, name = Client(server), "n" * 15_000
+        assert client.says(f"AUTH {name} x") == WRONGPASS
+        assert client.says("AUTH pa55") == b"+OK\r\n"
+        assert client.says(name).startswith(b"-ERR unknown command")
+        [entry] = server.accounts.log
+        assert entry.user == b"n" * LOGGED_BYTES_MAX
+        assert client.connection.last_command == b"n" * NAME_BYTES_MAX
+
+    serving(PASSWORD, scenario)
+
+
+def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
+    def scenario(server: Server) -> None:
+        machine = Keyspace().machine
+        server.accounts.follow(
+            lambda: machine.users, server.effects, describe=lambda _client: b"", keeps_channels=bool
+        )
+        caller = Client(server).connection
+        tracemalloc.start()
+        try:
+            for number in range(2000):
+                with pytest.raises(ReplyError, match="WRONGPASS"):
+                    server.accounts.log_in(caller, b"%10000d" % number, b"x", command=b"AUTH")
+            gc.collect()
+            kept, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert kept < 1 << 20
+
+    serving(PASSWORD, scenario)
