@@ -426,7 +426,7 @@ class Execution:
     def _refusal(self, definition: Definition, error: Exception) -> ReplyError:
         """Return the reply for a command that raised an exception, and report it if it is our mistake."""
         if not isinstance(error, ReplyError):
-            self._meter.count_internal_error(definition, error)
+            self._meter.count_internal_error(f"the command {definition.name.decode()}", error)
         return refusal_of(error)
 
     def _undo(self, length: int) -> None:

@@ -116,7 +116,11 @@ class KeyspaceMachine:
 
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
-        return checksum(replies, value)
+        try:
+            return checksum(replies, value)
+        except Exception as error:  # A reply that cannot be encoded must not stop every node.
+            self.meter.count_internal_error("the encoding of a reply", error)
+            return value
 
     def expire(self, index: int, time_ms: int) -> int:
         """Remove some of the keys whose deadline the log's time has reached."""

@@ -105,7 +105,7 @@ class Meter:
         self.activity: Final = Activity()
         self.internal_errors = 0
         """Commands that have failed because of a defect of respraft."""
-        self._logged_errors: set[tuple[bytes, str]] = set()
+        self._logged_errors: set[tuple[str, str]] = set()
         self.heavy: list[Args] = []
         """Commands of the present call that did much work, in order."""
         self.inside: list[Sequence[Args]] = []
@@ -155,16 +155,16 @@ class Meter:
         if isinstance(reply, ReplyError):
             self.of(definition.name).failed += 1
 
-    def count_internal_error(self, definition: Definition, error: Exception) -> None:
-        """Count an exception that no command should raise. Log each kind of it once for each command."""
+    def count_internal_error(self, place: str, error: Exception) -> None:
+        """Count an exception that only a defect can raise. Log each kind of it once for each place."""
         self.internal_errors += 1
         kind = type(error).__name__
-        if (definition.name, kind) not in self._logged_errors:
-            self._logged_errors.add((definition.name, kind))
+        if (place, kind) not in self._logged_errors:
+            self._logged_errors.add((place, kind))
             _log.error(
-                "internal error in the command %s (%s). The command has changed nothing. This is a defect of "
-                "respraft: report it with the traceback in this node's log",
-                definition.name.decode(),
+                "internal error in %s (%s). This is a defect of respraft: report it with the traceback in "
+                "this node's log",
+                place,
                 kind,
                 exc_info=error,
             )

@@ -345,8 +345,9 @@ def _append_verbatim(parts: list[bytes], reply: Verbatim, protocol: int) -> None
     if protocol == RESP2:
         _append_all(parts, (reply.text,), protocol)
         return
-    assert len(reply.format) == _FORMAT_LETTERS, "RESP3 requires three letters"
-    parts.append(b"=%d\r\n%b:%b\r\n" % (len(reply.text) + 4, reply.format.encode("ascii"), reply.text))
+    letters = reply.format.ljust(_FORMAT_LETTERS).encode("latin-1")  # A script may choose any bytes.
+    assert len(letters) == _FORMAT_LETTERS, "RESP3 requires three letters"
+    parts.append(b"=%d\r\n%b:%b\r\n" % (len(reply.text) + 4, letters, reply.text))
 
 
 def _append_simple(parts: list[bytes], reply: SimpleString, protocol: int) -> None:

@@ -9,6 +9,7 @@ from respraft.commands.transactions import encode_transaction
 from respraft.replica import applier
 from respraft.replica.features import FEATURE_LEVEL
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
+from respraft.resp.replies import RESP3, encode
 from respraft.server.divergence import PATIENCE_S, Divergence
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.test_replaced_state import Standin
@@ -193,3 +194,18 @@ def test_only_the_last_entries_are_remembered():
 def test_a_notice_that_no_node_sends_is_refused():
     with pytest.raises(ValueError, match="Expected"):
         Checks(cluster_of()).of[1].on_notice(2, b"\x00")
+
+
+@pytest.mark.parametrize(("letters", "sent"), [("\\255ab", b"\xffab"), ("", b":  ")])
+def test_any_reply_of_a_script_has_a_checksum(letters, sent):
+    cluster = cluster_of(1)
+    script = f"return {{verbatim_string={{format='{letters}',string=''}}}}"
+    [reply] = ask(cluster, 1, [b"EVAL", script.encode(), b"0"])
+    assert encode(reply, RESP3) == b"=4\r\n%b:\r\n" % sent
+    assert cluster.nodes[1].machine.meter.internal_errors == 0
+
+
+def test_a_reply_that_cannot_be_encoded_is_an_internal_error_and_stops_no_node():
+    machine = cluster_of(1).nodes[1].machine
+    assert machine.checksum([object()], 7) == 7
+    assert machine.meter.internal_errors == 1
