@@ -153,8 +153,9 @@ groups:
           summary: "{{ $labels.job }}: the nodes have different data"
           description: >-
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
-            leader, which it does by itself. Check the memory and the disk of its machine. If the logs say that no
-            majority has the same data, you must act: see "When nodes have different data" in the operating guide.
+            leader, which it does by itself. Check the memory and the disk of its host. If they are sound, report a
+            defect of respraft. If the logs say that no majority
+            has the same data, you must act: see "When nodes have different data" in the operating guide.
 
       - alert: RespraftInternalError
         expr: increase(respraft_internal_errors_total[2h]) > 0
@@ -162,8 +163,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a command has failed because of a defect of respraft"
           description: >-
-            The command has changed nothing on this node. `RAFT.EVENTS` names it, and the log has a traceback. Report
-            both.
+            `RAFT.EVENTS` on this node names the command, and its log has a traceback. Report both.
 
       - alert: RespraftBackupFails
         expr: increase(respraft_backups_total{outcome="failed"}[15m]) > 2

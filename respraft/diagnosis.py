@@ -31,7 +31,8 @@ NOT_READY: Final = {
     "joining": "is joining the cluster. Wait until it is ready",
     "uninitialized": "belongs to no cluster. Send it RAFT.CLUSTER JOIN with the address of another node",
     "diverged": "has different data than the majority. It serves no clients until it has copied the data of "
-    "the leader, which it does by itself. Check the memory and the disk of its machine",
+    "the leader, which it does by itself. Check the memory and the disk of its host. If they are sound, "
+    "report a defect of respraft",
     "refused": "is refused by the other nodes, because it was removed or has lost data. If it lost data, "
     "stop it, run `respraft repair --rejoin` there, and start it again",
     REFUSING: "refuses the user and the password that another node accepts. Give all nodes the same password "

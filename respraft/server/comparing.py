@@ -306,15 +306,16 @@ class Comparing(NoticeReceiver):
                 return  # The digest of another node came late.
             _log.critical(
                 "the data of this node differs from that of the majority after entry %d. This node serves "
-                "no clients until it has copied the data of the leader. Check the memory and the disk of its "
-                "machine",
+                "no clients until it has copied the data of the leader. The cause is the memory or the disk "
+                "of its host, or a defect of respraft",
                 index,
             )
             self.replace_state()
         elif node_id != NOBODY:
             _log.error(
                 "the data of node %d differs from that of the majority after entry %d. It copies the "
-                "data of the leader by itself. Check the memory and the disk of its machine",
+                "data of the leader by itself. The cause is the memory or the disk of its host, or a defect "
+                "of respraft",
                 node_id,
                 index,
             )
