@@ -353,3 +353,15 @@ def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
         assert kept < 1 << 20
 
     serving(PASSWORD, scenario)
+
+
+@pytest.mark.parametrize("line", ["AUTH bob x", "HELLO 3 AUTH bob x", "HELLO x", "ACL SETUSER bob +nothing"])
+def test_a_refused_request_is_freed_without_the_garbage_collector(line: str) -> None:
+    def scenario(server: Server) -> None:
+        client = Client(server)
+        client.says("AUTH pa55", line)
+        gc.collect()
+        assert client.says(line).startswith(b"-")
+        assert gc.collect() == 0
+
+    serving(PASSWORD, scenario)
