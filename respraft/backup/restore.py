@@ -6,6 +6,7 @@ node takes the directory for a new one, and another `respraft restore` begins ag
 
 import contextlib
 import shutil
+import struct
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -13,6 +14,7 @@ from typing import Final
 from respraft.backup.archive import Backup, BadBackup
 from respraft.backup.refound import Founder, founder, note_others, refound
 from respraft.config import Config, ConfigError
+from respraft.keyspace import first_release
 from respraft.node.bring_up import check_format
 from respraft.replica.applier import META_LEVEL
 from respraft.replica.features import UnsupportedLevel, decode_level
@@ -62,7 +64,7 @@ def restore(backup: Backup, config: Config, advance: Callable[[int], object]) ->
 
 
 def open_state(path: Path) -> RocksStateStore:
-    """Open the state of a backup. The caller closes it.
+    """Open the state of a backup, with today's rows. The caller closes it.
 
     Raises:
         BadBackup: This version of respraft cannot read it.
@@ -77,6 +79,11 @@ def open_state(path: Path) -> RocksStateStore:
     except (StartRefused, UnsupportedLevel) as error:
         store.close()
         raise BadBackup(f"a newer respraft has written it: {error}") from error
+    try:
+        first_release.convert_copy(store)
+    except (StorageFailed, struct.error, ValueError, IndexError) as error:
+        store.close()
+        raise BadBackup(f"its state cannot be read and converted: {error}") from error
     return store
 
 

@@ -15,6 +15,9 @@ from respraft.storage.pieces import Step
 END: Final = b"\xff"
 """Behind the last key."""
 
+KEY_OF_CONVERSION: Final = b"mconvert"
+"""A row that exists while the rows of the first release are to be converted (`keyspace/first_release.py`)."""
+
 
 class StateStore(Protocol):
     """Stores the rows of the state.
