@@ -293,6 +293,8 @@ class Config:
     backup: BackupConfig = field(default_factory=BackupConfig)
     file: Path | None = field(default=None, compare=False)
     """Where it was read from."""
+    warnings: tuple[str, ...] = field(default=(), compare=False)
+    """About keys in the file that only an earlier release uses."""
 
     def __post_init__(self) -> None:
         listeners = {"client.listen": self.client.listen, "peer.listen": self.peer.listen}

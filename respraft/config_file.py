@@ -8,13 +8,16 @@ import difflib
 import tomllib
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar, cast, get_type_hints
+from typing import Any, Final, TypeVar, cast, get_type_hints
 
 from respraft.config import SECTIONS, Config, ConfigError, MemberConfig
 from respraft.config_value import is_secret, secret_lines
 from respraft.secret_file import read_secret
 
 _Table = TypeVar("_Table")
+
+_REMOVED: Final = {"server": {"workers": "a node serves all its clients in one process"}}
+"""Keys of earlier releases, by section, and why they have no effect. A file with such a key still loads."""
 
 
 def load(path: Path) -> Config:
@@ -39,13 +42,28 @@ def parse(text: str) -> Config:
         document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f"is not valid TOML: {error}") from error
+    warnings = _take_removed(document)
     for name, table in document.items():
         if name not in SECTIONS:
             raise ConfigError(_unknown(name, SECTIONS))
         if not isinstance(table, dict):
             raise ConfigError(f"{name} must be a section: write [{name}] on a line of its own")
     sections = {name: _table_of(name, kind, document.get(name, {})) for name, kind in SECTIONS.items()}
-    return Config(**sections)
+    return Config(**sections, warnings=tuple(warnings))
+
+
+def _take_removed(document: dict[str, Any]) -> list[str]:
+    """Take the keys of earlier releases out of a document. Return a warning for each."""
+    warnings = []
+    for name, reasons in _REMOVED.items():
+        table = document.get(name)
+        if isinstance(table, dict):
+            for key in [key for key in reasons if key in table]:
+                del table[key]
+                warnings.append(f"{name}.{key} is ignored: {reasons[key]}. Remove it from the configuration")
+            if not table:
+                del document[name]
+    return warnings
 
 
 def _table_of(name: str, kind: type[_Table], values: Mapping[str, Any]) -> _Table:
