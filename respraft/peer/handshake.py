@@ -17,6 +17,9 @@ other. A node refuses versions that it does not know, and both nodes log the two
 still talk to this one: both prologues carry a version, so the later node learns that it must use version 1.
 New fields at the end of a message need no new version, because other nodes ignore them (`codec.py`).
 
+The first release (commit e3e9476) also says version 1, but its messages differ: most begin with the sender's
+id. Both sides recognise it by its first message, and refuse it with the instruction for that upgrade.
+
 **The secret.** With a cluster secret each side proves that it has the secret:
 
     HMAC-SHA256(secret, role | Hello | Challenge | what the side says with it)
@@ -43,7 +46,7 @@ import hmac
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -90,6 +93,11 @@ _TEXT_OF_CODE: Final = {
     WRONG_SECRET: f"the cluster secrets differ. {_SAME_SECRET}",
     WRONG_VERSION: "it uses another version of the peer protocol. Run the same release on all nodes",
 }
+_STOP_ALL: Final = (
+    "the first release of respraft (e3e9476), which cannot talk to later ones, so a rolling upgrade is not "
+    "possible. All nodes have to be stopped for this upgrade: stop all nodes, install the new release on "
+    "each, and start them again"
+)
 _NO_TEXT: Final = "the reason is in the log of the other node"
 """The refused side logs this when it gets a code word without a text."""
 
@@ -145,6 +153,15 @@ _CODEC: Final[Codec[Hello | Challenge | Proof | Welcome | Refused]] = Codec(
     Hello | Challenge | Proof | Welcome | Refused
 )
 _INTRODUCTION: Final[Codec[Introduction]] = Codec(Introduction)
+
+_FIRST_INTRODUCTION_FIELDS: Final = 9
+"""An Introduction of the first release has so many fields. All later releases send more."""
+_FIRST_HELLO: Final = msgspec.msgpack.Decoder(tuple[int, list[Any], int, bytes, int])
+_FIRST_ANSWERS: Final = (
+    msgspec.msgpack.Decoder(tuple[Literal[2], int, bytes]),
+    msgspec.msgpack.Decoder(tuple[Literal[5], int, str, str]),
+)
+"""Challenge and Refused of the first release."""
 
 
 class Handshake:
@@ -282,6 +299,9 @@ class Dialing(Handshake):
         return b""
 
     def _on_frame(self, body: bytes) -> bytes:
+        if not self._challenge and any(_fields(form, body) for form in _FIRST_ANSWERS):
+            self.refusal = Refusal(WRONG_VERSION, f"node {self._to} runs {_STOP_ALL}", by_peer=False)
+            return b""
         message = _CODEC.decode(body)
         if isinstance(message, Refused):
             self.refusal = self._on_refused(message)
@@ -353,6 +373,8 @@ class Accepting(Handshake):
     def _on_frame(self, body: bytes) -> bytes:
         message = _CODEC.decode(body)
         if isinstance(message, Hello) and self._claimed is None:
+            if (fields := _fields(_FIRST_HELLO, body)) and len(fields[1]) == _FIRST_INTRODUCTION_FIELDS:
+                return self._refuse_first_release(message)
             if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION):
                 raise PeerProtocolError(f"connection with the unknown purpose {message.purpose}")
             _check_address(message.introduction)
@@ -364,6 +386,13 @@ class Accepting(Handshake):
         if isinstance(message, Proof) and self._claimed is not None:
             return self._on_proof(message, self._claimed)
         raise PeerProtocolError(f"unexpected {type(message).__name__}")
+
+    def _refuse_first_release(self, hello: Hello) -> bytes:
+        """Refuse a dialer of the first release, in a message that it can read and log."""
+        text = f"node {hello.introduction.node_id} runs {_STOP_ALL}"
+        self.refusal = Refusal(WRONG_VERSION, text, by_peer=False)
+        refused = (Refused.__struct_config__.tag, hello.to, WRONG_VERSION, text)
+        return _OUR_PROLOGUE + encode_frame(HANDSHAKE, msgspec.msgpack.encode(refused))
 
     def _on_proof(self, proof: Proof, hello: Hello) -> bytes:
         peer = hello.introduction
@@ -401,6 +430,14 @@ class Accepting(Handshake):
         told = _refused(code, text)
         digest = self._digest(_REFUSER, self._hello, self._challenge, _said_in(told))
         return self._refuse(code, text, Refused(told.code, told.text, digest))
+
+
+def _fields(form: "msgspec.msgpack.Decoder[Any]", body: bytes) -> Any:
+    """Return the fields of a message; None if it has another form."""
+    try:
+        return form.decode(body)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
 
 
 def _check_address(introduction: Introduction) -> None:
