@@ -244,6 +244,8 @@ def _server(config_path: Path) -> int:
     check_listeners(config)
     check_certificates(config)
     log_to_stderr()
+    for warning in config.warnings:
+        _LOG.warning("%s", warning)
     _warn_of_exposure(config, config_path)
     _warn_of_slow_python()
     from respraft.server.process import serve

@@ -14,15 +14,18 @@ from respraft.commands.calls import as_in_0_1_0, by_columns
 from respraft.commands.definition import Definition
 from respraft.commands.effects import no_receivers
 from respraft.commands.execution import Execution
+from respraft.commands.first_release import FIRST_RELEASE, replay
 from respraft.commands.functions import only_reads
 from respraft.commands.limits import WORK_LEVEL
 from respraft.commands.meter import Meter
 from respraft.commands.scripting import ScriptUsage
 from respraft.commands.stocks import Stocks
 from respraft.commands.users import Users
+from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
+from respraft.keyspace.record import META
 from respraft.resp.replies import Reply, checksum
-from respraft.storage.state_interface import StateStore
+from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 
 EXPIRED_KEYS_MAX: Final = 200
 """Expired keys that an entry without commands removes at most: about 1 ms of work."""
@@ -70,6 +73,8 @@ class KeyspaceMachine:
         self._open(store)
 
     def _open(self, store: StateStore) -> None:
+        self._store = store
+        self._has_old_rows = prepare(store)
         self._keyspace = Keyspace(
             store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
         )
@@ -105,6 +110,9 @@ class KeyspaceMachine:
     ) -> list[Reply]:
         """Run one committed batch and the reads inside it; return the replies in that order."""
         self._keyspace.begin()
+        if self._level == FIRST_RELEASE and not self._has_old_rows:
+            replay(self._keyspace, index, time_ms, commands, databases)
+            return []
         self._commands = len(commands)
         start_s = self.meter.clock_s()
         if self._level < WORK_LEVEL:
@@ -137,6 +145,12 @@ class KeyspaceMachine:
 
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
+        if self._has_old_rows and self._level >= CONVERSION_LEVEL:
+            effects = self._execution.take_effects()
+            self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
+            self.flush()
+            self._open(self._store)
+            return effects
         self._keyspace.commit(meta)
         return self._execution.take_effects()
 

@@ -351,6 +351,8 @@ class Database:
     def drop(self, reference: bytes) -> None:
         """Delete everything that a reference leads to. The rows of a collection go later, on the store's
         thread."""
+        if not reference:
+            return  # A head (`first_release.py`). Its prefix would be that of all collections.
         if reference[:1] == VALUES:
             self.values.delete(reference[1:])
             return

@@ -9,39 +9,86 @@ from respraft.config import Config
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
 from respraft.raft.log import RaftLog
+from respraft.raft.message import KIND_CONFIGURATION
 from respraft.raft.node import RaftNode
-from respraft.replica.applier import META_CONFIGURATION, META_LEVEL, load_applied
+from respraft.replica.applier import (
+    META_APPLIED,
+    META_CONFIGURATION,
+    META_LEVEL,
+    decode_applied,
+    load_applied,
+)
 from respraft.replica.features import UnsupportedLevel, decode_level
-from respraft.replica.lives import nonce_of
+from respraft.replica.lives import has_start_counter, lives_in, nonce_of
 from respraft.replica.machine import META_PREFIX, Machine
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
 from respraft.replica.status import Identity
 from respraft.storage.interface import LogStore, StartRefused, WrongDirectory
-from respraft.storage.state_interface import StateStore
+from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 
 STATE_FORMAT: Final = 1
 """Format of all rows in a state database: those of `keyspace/`, `replica/` and `library/`. Increase it when
 they change so that the previous release cannot read them."""
 
 KEY_OF_FORMAT: Final = META_PREFIX + b"format"
+"""The first release (commit e3e9476) does not write it."""
+
+_LAST_LEVEL_WITH_OLD_ROWS: Final = 2
+
+_READ_BYTES: Final = 4 << 20
+"""Of the log, at a time."""
+
+_RECORDS: Final = (b"r", b"s")
+"""The range of a keyspace's records. A state of the library has no rows there."""
 
 
-def check_format(store: StateStore, path: Path) -> None:
-    """Refuse a state that a newer version has written. Write the format into a new state.
+def check_format(store: StateStore, path: Path, log_store: LogStore | None = None) -> None:
+    """Refuse a state that a newer version has written. Write the format into a state that has none.
+
+    Args:
+        store: The state.
+        path: Its directory.
+        log_store: The log, if the node starts with this state. It tells whether rows of the first release
+            can be converted at once.
 
     Raises:
         WrongDirectory: This version cannot read the state.
     """
     value = store.get(KEY_OF_FORMAT)
-    if value is None:
-        store.write({KEY_OF_FORMAT: b"%d" % STATE_FORMAT})
-    elif int(value) > STATE_FORMAT:
+    if value is not None and int(value) > STATE_FORMAT:
         raise WrongDirectory(
             f"a newer respraft wrote the state in {path}: it has format {int(value)}, and this respraft "
             f"reads formats up to {STATE_FORMAT}. Nothing was changed. Start this node with that version or "
             "a later one"
         )
+    marks = {} if value else {KEY_OF_FORMAT: b"%d" % STATE_FORMAT}
+    if log_store is not None and _converts_at_start(store, log_store, has_format=value is not None):
+        marks[KEY_OF_CONVERSION] = b""
+    if marks:
+        store.write(marks)
+
+
+def _converts_at_start(store: StateStore, log_store: LogStore, *, has_format: bool) -> bool:
+    """Return whether a keyspace may have rows of the first release that no other node is running on.
+
+    That release cannot run beside later ones, so all nodes convert its state at their start. But if 0.1.0 or
+    0.2.0 has used the state, other members may still run it, and this node must get the same results.
+    """
+    if int(store.get(META_PREFIX + META_LEVEL) or 1) > _LAST_LEVEL_WITH_OLD_ROWS:
+        return False
+    configuration = store.get(META_PREFIX + META_CONFIGURATION)
+    if configuration is None or next(store.keys(*_RECORDS), None) is None:
+        return False
+    alone, untouched = len(Configuration.decode(configuration).ids()) == 1, not has_format
+    # A release that was killed before its first flush has left its traces in the log only.
+    index = max(decode_applied(store.get(META_PREFIX + META_APPLIED))[0] + 1, log_store.first_index())
+    while (alone or untouched) and index <= log_store.last_index():
+        entries = log_store.entries(index, log_store.last_index() + 1, _READ_BYTES)
+        alone = alone and all(entry.kind != KIND_CONFIGURATION for entry in entries)
+        untouched = untouched and not any(map(has_start_counter, lives_in(entries).values()))
+        index = entries[-1].index + 1
+    return alone or untouched
 
 
 def bring_up(config: Config, log_store: LogStore, machine: Machine) -> Replica:

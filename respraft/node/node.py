@@ -348,7 +348,7 @@ class ConsensusNode(Generic[M]):
             block_cache_bytes=storage.block_cache_bytes,
         )
         try:
-            check_format(store, path)
+            check_format(store, path, self.log_store if number == self.log_store.state_number() else None)
         except BaseException:
             store.close()
             raise

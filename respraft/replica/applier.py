@@ -1,7 +1,7 @@
 """Apply committed entries to the machine, and make answers for this node's clients.
 
 The entries that are applied in one turn are a *run*. If nodes compare their states after one of the entries,
-the run ends there and another one begins. The machine stores the changes of a run in one piece,
+or it raises the feature level, the run ends there. The machine stores the changes of a run in one piece,
 together with values of the replica: index, term and log time of the last entry, the sessions, the
 fingerprint, and the newest committed configuration."""
 
@@ -15,6 +15,7 @@ from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
 from respraft.replica.features import FEATURE_LEVEL, check_level, decode_level
 from respraft.replica.fingerprints import FINGERPRINT_LEVEL, Fingerprints
+from respraft.replica.lives import has_start_counter
 from respraft.replica.machine import AttachedRead, Command, Effect, Machine, Reply
 from respraft.replica.origin import Origin
 from respraft.replica.payload import (
@@ -39,6 +40,11 @@ META_FINGERPRINT: Final = b"fingerprint"
 
 _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
+
+_LEVEL: Final = bytes([KIND_LEVEL])
+
+_OLD_CONFIGURATION: Final = b"\x96"
+"""First byte of a configuration of the first release (commit e3e9476): an array of six fields."""
 
 _APPLIED: Final = struct.Struct("<QQQ")  # Index, term, log time in ms.
 
@@ -98,6 +104,7 @@ class Applier:
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
+        self._old_configuration = (configuration or b"").startswith(_OLD_CONFIGURATION)
         if self.configuration is not None:
             self.sessions.retain(self.configuration.ids())
 
@@ -114,14 +121,14 @@ class Applier:
         Returns:
             The answers for this node's clients, and the effects of all entries.
         """
-        if COMPARE_PAYLOAD not in [entry.payload for entry in entries]:
+        if self.level == self._level_max and COMPARE_PAYLOAD not in [entry.payload for entry in entries]:
             return self._apply_run(entries, now_ms, samples)
         answers: list[Answer] = []
         effects: list[Effect] = []
         start = 0
         for end, entry in enumerate(entries, 1):
             compares = entry.payload == COMPARE_PAYLOAD
-            if compares or end == len(entries):
+            if compares or entry.payload.startswith(_LEVEL) or end == len(entries):
                 more_answers, more_effects = self._apply_run(entries[start:end], now_ms, samples)
                 answers += more_answers
                 effects += more_effects
@@ -144,6 +151,7 @@ class Applier:
                 if entry.kind == KIND_CONFIGURATION:
                     meta[META_CONFIGURATION] = entry.payload
                     self.configuration = Configuration.decode(entry.payload)
+                    self._old_configuration = entry.payload.startswith(_OLD_CONFIGURATION)
                     self.sessions.retain(self.configuration.ids())
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
@@ -201,6 +209,11 @@ class Applier:
             commands, databases = parse_commands(entry.payload)
         counters.batches_applied += 1
         counters.commands_applied += len(commands)
+        if self._old_configuration and not has_start_counter(self.sessions.nonce(session)):
+            self.machine.use_level(0)
+            self.machine.apply(entry.index, entry.time_ms, commands, databases, ())
+            self.machine.use_level(self.level)
+            return []
         if not own:
             self._run(entry, commands, databases, ())
             return []

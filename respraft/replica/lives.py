@@ -34,6 +34,11 @@ def nonce_of(start_counter: int, random_bits: int) -> int:
     return _COUNTED | start_counter << _RANDOM_BITS | random_bits & ((1 << _RANDOM_BITS) - 1)
 
 
+def has_start_counter(nonce: int) -> bool:
+    """Return whether a nonce is that of release 0.1.0 or a later one."""
+    return bool(nonce & _COUNTED)
+
+
 def lives_in(entries: Iterable[Entry]) -> dict[NodeId, int]:
     """Return the newest nonce of each node that opens a session in these log entries."""
     lives: dict[NodeId, int] = {}

@@ -52,7 +52,8 @@ class Machine(Protocol):
         """Do as releases with this feature level do (`features.py`), from the next entry on.
 
         So nodes with different releases have the same results. This is called at the start, after `restore`
-        and at the entry that raises the level. Before the first call, the level is 1.
+        and at the entry that raises the level. Before the first call, the level is 1. It is 0 for the
+        time of a batch of the first release (commit e3e9476), whose replies nobody needs.
         """
         ...
 

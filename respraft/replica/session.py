@@ -65,6 +65,10 @@ class SessionTable:
         """Return the node's current session, if it has one."""
         return self._by_node.get(node_id)
 
+    def nonce(self, number: Index) -> int:
+        """Return the nonce of a current session."""
+        return self._by_number[number].nonce
+
     def takes(self, node_id: NodeId, nonce: int) -> bool:
         """Return whether an OPEN has an effect: the node is a member, and this is not its current session."""
         current = self._by_node.get(node_id)
