@@ -250,12 +250,16 @@ class ClusterConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StorageConfig:
-    """[storage]: memory for RocksDB. There is no setting for durability: acknowledged writes are always on
+    """[storage]: memory for the data. There is no setting for durability: acknowledged writes are always on
     disk."""
 
     state_write_buffer_bytes: int = limit(128 * MIB, MIB, 4 * GIB)
     """Memory for changes to the data before they are written to a file. A higher value gives fewer and larger
     files, and a longer start after a crash. The default has room for about 150,000 small keys that change."""
+
+    row_cache_bytes: int = limit(32 * MIB, 64 * KIB, 1024 * GIB)
+    """Memory for keys and elements that were read lately. The default has room for 100,000 keys of 100 bytes.
+    Raise it if `row_cache_evicted_bytes` of INFO grows quickly and the machine has free memory."""
 
     block_cache_bytes: int = limit(36 * MIB, MIB, 1024 * GIB)
     """Memory for data that was read from disk. Raise it if the machine has free memory. Indexes and filters

@@ -70,6 +70,7 @@ class KeyspaceMachine:
         self._show: Callable[[int, list[bytes]], None] | None = None  # Gets the commands of scripts.
         self.expired_keys = 0
         """How many keys have gone, or lost fields, because of their deadlines."""
+        self._evicted_bytes = 0  # Of earlier states.
         self._open(store)
 
     def _open(self, store: StateStore) -> None:
@@ -94,6 +95,11 @@ class KeyspaceMachine:
     def activity(self) -> Activity:
         """Return the record of what is running."""
         return self.meter.activity
+
+    @property
+    def evicted_bytes(self) -> int:
+        """Return how much the row cache has dropped to stay within its limit."""
+        return self._evicted_bytes + self._keyspace.evicted_bytes
 
     def use_level(self, level: int) -> None:
         """Count work as all nodes do at this feature level (`Definition.work`)."""
@@ -252,6 +258,7 @@ class KeyspaceMachine:
 
     def restore(self, state: StateStore) -> None:
         """Go over to another store. Changes that are not written yet are dropped."""
+        self._evicted_bytes = self.evicted_bytes
         self._open(state)
 
     def digest(self) -> bytes:

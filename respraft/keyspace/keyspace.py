@@ -98,6 +98,8 @@ class Keyspace:
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max // 2
         self._tally = Tally()
+        self.evicted_bytes = 0
+        """How much `trim` has forgotten."""
         self.journal: Journal = []
         """What the present command has changed. Who runs commands empties it behind each of them."""
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
@@ -263,7 +265,7 @@ class Keyspace:
     def trim(self) -> None:
         """Forget rows that were read from the store until they are within their limit."""
         reading = self._tally.reading
-        turns = len(reading)
+        turns, before = len(reading), self._tally.read_bytes
         while self._tally.read_bytes > self._read_bytes_max and turns:
             rows = next(iter(reading))
             del reading[rows]
@@ -275,6 +277,7 @@ class Keyspace:
             else:
                 reading[rows] = None
                 turns -= 1
+        self.evicted_bytes += before - self._tally.read_bytes
 
     def _next_number(self) -> int:
         self.number += 1

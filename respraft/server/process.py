@@ -83,9 +83,13 @@ def serve(config: Config) -> int:
 
 
 def _keyspace(config: Config, store: StateStore) -> KeyspaceMachine:
-    changed_bytes_max = config.storage.state_write_buffer_bytes
-    meter = Meter(time.perf_counter)
-    return KeyspaceMachine(store, lookup=lookup, meter=meter, changed_bytes_max=changed_bytes_max)
+    return KeyspaceMachine(
+        store,
+        lookup=lookup,
+        meter=Meter(time.perf_counter),
+        read_bytes_max=config.storage.row_cache_bytes,
+        changed_bytes_max=config.storage.state_write_buffer_bytes,
+    )
 
 
 async def _run(

@@ -390,7 +390,11 @@ class Server(Connections):
             return totals
         lookups = self._keyspace.meter.lookups
         return replace(
-            totals, expired_keys=self._keyspace.expired_keys, hits=lookups.hits, misses=lookups.misses
+            totals,
+            expired_keys=self._keyspace.expired_keys,
+            evicted_bytes=self._keyspace.evicted_bytes,
+            hits=lookups.hits,
+            misses=lookups.misses,
         )
 
     def counters(self) -> Counters:

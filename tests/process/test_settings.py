@@ -93,3 +93,15 @@ def test_config_rewrite_keeps_the_settings_of_a_node_and_the_comments(make_clust
         assert client.config_get("notify-keyspace-events") == {"notify-keyspace-events": "AKE"}
         assert client.config_get("client-output*")["client-output-buffer-limit"].endswith("pubsub 3 2 1")
     assert file.read_text("utf-8").startswith("# the first node\n")
+
+
+def test_a_small_row_cache_evicts_rows_and_changes_no_reply(make_cluster: ClusterFactory) -> None:
+    storage = {"row_cache_bytes": 64 << 10, "state_write_buffer_bytes": 1 << 20}
+    values = {b"%d" % number: b"%4000d" % number for number in range(200)}
+    cluster = make_cluster(nodes=1, settings={"storage": storage}).start()
+    with cluster.client(1) as client:
+        client.mset(values)
+    cluster.stop(1)
+    with cluster.start().client(1) as client:
+        assert {key: client.get(key) for key in values} == values
+        assert client.info("stats")["row_cache_evicted_bytes"] > 500_000

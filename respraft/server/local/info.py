@@ -234,6 +234,7 @@ def _stats(server: ServerView) -> Fields:
         "instantaneous_input_repl_kbps": _kilobytes(counted.peer_input_bytes / seconds),
         "instantaneous_output_repl_kbps": _kilobytes(counted.peer_output_bytes / seconds),
         "rejected_connections": counters.rejected,
+        "row_cache_evicted_bytes": counters.evicted_bytes,
         "expired_keys": counters.expired_keys,
         "evicted_keys": 0,
         "evicted_clients": 0,

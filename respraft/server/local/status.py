@@ -141,6 +141,8 @@ class Counters:
     """Received from other nodes."""
     peer_output_bytes: int = 0
     """Sent to other nodes."""
+    evicted_bytes: int = 0
+    """What the row cache has dropped. The keys are still on disk."""
     expired_keys: int = 0
     """Keys that this node has deleted, or taken fields from, because of their deadlines."""
     hits: int = 0
