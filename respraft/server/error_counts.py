@@ -12,6 +12,9 @@ from respraft.resp.replies import Reply
 CODES_MAX: Final = 128
 """Scripts may make up codes. Further codes count in the total only."""
 
+CODE_CHARACTERS_MAX: Final = 128
+"""So do longer codes."""
+
 
 class ErrorCounts:
     """See the module's docstring."""
@@ -47,7 +50,8 @@ class ErrorCounts:
         for reply in replies:
             if isinstance(reply, ReplyError):
                 self.total += 1
-                if reply.code in self._codes or len(self._codes) < CODES_MAX:
+                has_room = len(self._codes) < CODES_MAX and len(reply.code) <= CODE_CHARACTERS_MAX
+                if has_room or reply.code in self._codes:
                     self._codes[reply.code] = self._codes.get(reply.code, 0) + 1
             elif isinstance(reply, list):  # Of a transaction.
                 self._search(reply)

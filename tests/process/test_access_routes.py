@@ -146,3 +146,11 @@ def test_a_new_rule_holds_for_a_blocked_client(clients: tuple[Client, Client], l
     admin.ask(f"ACL SETUSER limited -{line.split(maxsplit=1)[0]}", push)
     assert "NOPERM" in client.read()
     assert admin.ask("EXISTS jobs") == [1]
+
+
+def test_a_new_rule_holds_for_a_queued_select(clients: tuple[Client, Client]) -> None:
+    admin, client = clients
+    assert client.ask("MULTI", "SELECT 1", "SET elsewhere x") == [b"OK", b"QUEUED", b"QUEUED"]
+    admin.ask("ACL SETUSER limited -select")
+    assert "EXECABORT Transaction discarded because of: NOPERM" in client.ask("EXEC")[0]
+    assert admin.ask("SELECT 1", "EXISTS elsewhere") == [b"OK", 0]

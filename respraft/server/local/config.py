@@ -88,7 +88,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
         return _change_own(server, changes)
 
     def finish(replies: Sequence[Reply]) -> Reply | Deferred:
-        refusal = next((reply for reply in replies if reply != OK), None)
+        refusal = next((reply for reply in replies if isinstance(reply, ReplyError)), None)
         return refusal or server.when_all_know(_change_own(server, changes))
 
     return Ask(finish, writes=writes)

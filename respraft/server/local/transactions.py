@@ -89,10 +89,20 @@ def _run(server: ServerView, client: ClientView, transaction: Transaction, caugh
     if not transaction.commands and not watch.revisions:
         return finish([[]])
     if not client.user.may_do_all:
+        _check_selections(server, client, transaction)
         server.accounts.note_denials(client, transaction.commands)
     commands = all_attributed(client.user, transaction.commands)
     command = encode_transaction(commands, transaction.databases, watch.watched())
     return Ask(finish, writes=[command]) if transaction.writes else Ask(finish, reads=[command])
+
+
+def _check_selections(server: ServerView, client: ClientView, transaction: Transaction) -> None:
+    """Refuse a transaction with a SELECT that the rules forbid by now. Its later commands would run there."""
+    check = server.accounts.check_for(client, at_exec=True)
+    for _, args in transaction.local:
+        refusal = check(args) if args[0].upper() == b"SELECT" else None
+        if isinstance(refusal, ReplyError):
+            raise ReplyError("EXECABORT", f"Transaction discarded because of: {refusal}")
 
 
 @command("WATCH", arity=-2, flags=_FLAGS, keys=ALL)

@@ -22,6 +22,8 @@ def test_codes_that_scripts_make_up_do_not_fill_the_memory() -> None:
     counts = counted(*(ReplyError(f"CODE{number}", "") for number in range(2 * CODES_MAX)))
     assert len(counts.by_code()) == CODES_MAX
     assert counts.total == 2 * CODES_MAX
+    counts = counted(ReplyError("X" * 100_000, ""))
+    assert (counts.by_code(), counts.total) == ({}, 1)
 
 
 def test_reset_begins_again() -> None:
