@@ -110,9 +110,10 @@ def bitop(ctx: Context, args: Args) -> int:
         if ctx.delete(target):
             ctx.notify(GENERIC_EVENT, "del", target)
         return 0
-    numbers = [int.from_bytes(value.ljust(length, b"\0"), "big") for value in values]
+    ctx.budget.touch(length * len(values))
+    numbers = (int.from_bytes(value, "big") << 8 * (length - len(value)) for value in values)
     if name == b"NOT":
-        result = numbers[0] ^ ((1 << 8 * length) - 1)
+        result = next(numbers) ^ ((1 << 8 * length) - 1)
     else:
         result = reduce(_OPERATIONS[name], numbers)
     ctx.set_string(target, result.to_bytes(length, "big"))

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from respraft.commands.effect import KeyEffect, Message
 from respraft.commands.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
 from respraft.commands.large import LargeCollections
-from respraft.commands.limits import COMMAND_BYTES_MAX, REVISIONS_LEVEL
+from respraft.commands.limits import BYTES_LEVEL, COMMAND_BYTES_MAX, REVISIONS_LEVEL
 from respraft.commands.lookups import Lookups
 from respraft.keyspace import strings
 from respraft.keyspace.database import Database
@@ -61,6 +61,7 @@ class Context:
     __slots__ = (
         "_keyspace",
         "_own_draws",
+        "budget",
         "bytes_left",
         "call",
         "call_any",
@@ -106,6 +107,8 @@ class Context:
         self.call_any: Callable[[list[bytes]], Any]
         """The same for RAFT.IF and RAFT.ONCE: the command may itself call others."""
         self.executed = keyspace.executed
+        self.budget = keyspace.budget
+        """Rows charge it by themselves. A command calls it before it multiplies elements."""
         self.scripting: Any
         """What scripts need (`scripting.py`)."""
         self.user: Any = None
@@ -217,6 +220,16 @@ class Context:
         self.bytes_left -= size
         if self.bytes_left < 0:
             raise too_big(COMMAND_BYTES_MAX)
+
+    def spend_more_bytes(self, size: int) -> None:
+        """Do what `spend_bytes` does, for bytes that earlier feature levels do not count."""
+        if self.charges_bytes:
+            self.spend_bytes(size)
+
+    @property
+    def charges_bytes(self) -> bool:
+        """Whether the charges of `BYTES_LEVEL` apply to this command."""
+        return self.level >= BYTES_LEVEL or not self.revision
 
     # Strings.
 

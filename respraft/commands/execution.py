@@ -15,11 +15,14 @@ only its own changes are undone. If together they reach a limit, everything is u
 An entry ends early when its commands have done much work, because heartbeats and other clients wait. The
 commands behind them have not run on any node, and their clients' node puts them into a later entry.
 
+The keyspace can change only while the writes of an entry run, and while expired keys are removed. At any
+other time a change raises ReadOnly before it happens.
+
 When changes go to the store, and how much memory they take until then, is the business of `keyspace/`.
 """
 
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.columns import ALIKE_MIN, Columns
@@ -29,6 +32,7 @@ from respraft.commands.definition import CALLS, INTERNAL, NO_SCRIPT, PUBSUB, Arg
 from respraft.commands.effects import PLACE_BITS, no_receivers
 from respraft.commands.finding import Finder
 from respraft.commands.limits import (
+    BYTES_LEVEL,
     COMMAND_BYTES_MAX,
     ENTRY_BYTES_MAX,
     ENTRY_READ_BYTES_MAX,
@@ -37,7 +41,6 @@ from respraft.commands.limits import (
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
     READ_WORK_MAX,
-    REHEARSAL_WORK_MAX,
     TRANSACTION_WORK_MAX,
     WORK_LEVEL,
     WRITE_WORK_MAX,
@@ -51,10 +54,11 @@ from respraft.commands.shortage import short_node
 from respraft.commands.transactions import NAME as TRANSACTION
 from respraft.commands.transactions import decode_transaction, work_of
 from respraft.commands.users import refuse
+from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError, not_allowed_inside, too_big
-from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, is_nil
+from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, size_of
 from respraft.storage.interface import StorageFailed
 
 DEPTH_MAX: Final = 8
@@ -88,6 +92,9 @@ class Execution:
             meter: Is told which commands do much work.
         """
         self._keyspace = keyspace
+        keyspace.allow_writes(allowed=False)
+        self._budget = keyspace.budget
+        self._replied = 0  # Bytes of the last reply, if they are charged.
         self._meter = meter
         self._activity = meter.activity
         self._context = Context(keyspace, rng, meter.large, meter.lookups)
@@ -144,7 +151,7 @@ class Execution:
         found = self._find([args for _, _, args in reads], aims, together=False)
         revision = index << PLACE_BITS
         replies: list[Reply] = []
-        reads_left, done = ENTRY_READ_BYTES_MAX, 0
+        reads_left, replies_left, done = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX, 0
         # Reads run on this node alone. So nothing that they do may count against the writes.
         for place, (position, database, request) in enumerate(reads):
             done = self._run_writes(writes, revision, done, position, replies)
@@ -154,12 +161,13 @@ class Execution:
             context.user = found.users[place] if found.users else None
             context.request = request
             self._meter.lookups.begin()
-            ran = reads_left >= 0
+            ran = reads_left >= 0 and replies_left >= 0
             replies.append(
                 self._run_read(found.definitions[place], found.commands[place]) if ran else _READS_TOO_LONG
             )
             self._meter.lookups.end()
             reads_left -= self._cost_of_read()
+            replies_left -= max(self._replied, self._budget.used)
         self._run_writes(writes, revision, done, len(commands), replies)
         return replies
 
@@ -173,33 +181,14 @@ class Execution:
         if due_ms is None or due_ms > time_ms:
             return 0
         revision = (index + 1 << PLACE_BITS) - 1
-        expired = self._keyspace.expire(time_ms, revision, keys_max)
+        self._keyspace.allow_writes(allowed=True)
+        try:
+            expired = self._keyspace.expire(time_ms, revision, keys_max)
+        finally:
+            self._keyspace.allow_writes(allowed=False)
         if self._context.effects.wanted:
             self._context.effects.add_expired(expired, revision)
         return sum([len(part.keys) + len(part.hashes) for part in expired])
-
-    def rehearse(self, commands: Iterable[tuple[int, Args]], log_time_ms: int) -> list[Reply]:
-        """Return what these writes would reply if they ran now, one after the other. Nothing changes.
-
-        The replies end behind the first nil, or after `REHEARSAL_WORK_MAX`.
-        """
-        context, keyspace = self._context, self._keyspace
-        context.now_ms = context.log_time_ms = log_time_ms
-        context.revision = 0
-        number = keyspace.number
-        replies: list[Reply] = []
-        work = 0
-        for database, args in commands:
-            context.use(database)
-            context.begin(WRITE_WORK_MAX)
-            reply = self.run_inside(self._finder.definition(args), args)
-            replies.append(reply)
-            work += WRITE_WORK_MAX - context.work_left
-            if is_nil(reply) or work >= REHEARSAL_WORK_MAX:
-                break
-        keyspace.undo()
-        keyspace.number = number
-        return replies
 
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds from now on, and no others."""
@@ -242,6 +231,7 @@ class Execution:
             return None
         finally:
             context.long_reads = None
+            self._budget.unpin()
 
     def _find(self, commands: Sequence[Args], databases: Sequence[int], *, together: bool) -> Calls:
         """Find the definition of each command, and read the records that the commands need from the store.
@@ -263,25 +253,33 @@ class Execution:
         Returns:
             The position behind the last command that has run: less than `end` if the entry ends early.
         """
-        context, ends = self._context, calls.ends
-        position = start
-        while position < end and not self._ends_early():
-            if ends[position] == PUSHES and position + 1 < end:
-                self._activity.command(calls.definitions[position].name)
-                answers = calls.pass_on(context, self._keyspace, position)
-                if answers:
-                    replies += answers
-                    position += len(answers)
-                    continue
-            stop = min(ends[position], end)
-            if stop - position >= ALIKE_MIN:
-                position += self._run_together(calls, revision, position, stop, replies)
-            else:
-                stop = max(stop, position + 1)
-                while stop < end and POPS <= ends[stop] <= 0:
-                    stop += 1
-            position = self._run_one_by_one(calls, revision, position, stop, replies)
-        return position
+        self._keyspace.allow_writes(allowed=True)
+        try:
+            position = start
+            while position < end and not self._ends_early():
+                position = self._run_next(calls, revision, position, end, replies)
+            return position
+        finally:
+            self._keyspace.allow_writes(allowed=False)
+            self._budget.end()
+
+    def _run_next(self, calls: Calls, revision: int, position: int, end: int, replies: list[Reply]) -> int:
+        """Run the next writes that take the same path; return the position behind them."""
+        ends = calls.ends
+        if ends[position] == PUSHES and position + 1 < end:
+            self._activity.command(calls.definitions[position].name)
+            answers = calls.pass_on(self._context, self._keyspace, position)
+            if answers:
+                replies += answers
+                return position + len(answers)
+        stop = min(ends[position], end)
+        if stop - position >= ALIKE_MIN:
+            position += self._run_together(calls, revision, position, stop, replies)
+        else:
+            stop = max(stop, position + 1)
+            while stop < end and POPS <= ends[stop] <= 0:
+                stop += 1
+        return self._run_one_by_one(calls, revision, position, stop, replies)
 
     def _run_together(self, calls: Calls, revision: int, start: int, end: int, replies: list[Reply]) -> int:
         """Run neighbours that call the same command; return how many of them have run."""
@@ -301,6 +299,7 @@ class Execution:
         context = self._context
         journal = self._keyspace.journal
         databases, users = calls.databases, calls.users
+        budget, charges = self._budget, context.level >= BYTES_LEVEL
         for position, args in enumerate(calls.commands[start:end], start):
             context.user = users[position] if users else None
             database = databases[position] if databases else 0
@@ -310,11 +309,12 @@ class Execution:
             definition = calls.definitions[position]
             is_large = definition is self._transaction and context.level >= WORK_LEVEL
             context.begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX)
-            function = definition.function
-            assert function is not None, "`_find` returns no others"
             self._activity.command(definition.name)
+            budget.begin(COMMAND_BYTES_MAX if charges else 0)
+            if budget.pinned_bytes:
+                self._keyspace.unpin()
             try:
-                replies.append(function(context, args))
+                replies.append(self._run_charged(definition, args, charges=charges))
                 journal.clear()
             except _NODE_FAILED:
                 raise
@@ -327,6 +327,8 @@ class Execution:
             work, size = context.work_max - context.work_left, COMMAND_BYTES_MAX - context.bytes_left
             if definition.work and context.level >= WORK_LEVEL:
                 work += definition.work_of(args)
+            if charges and definition.together is None:
+                size += self._replied + budget.used
             if work > HEAVY_ELEMENTS or size > HEAVY_BYTES:
                 self._meter.heavy.append(args)
             context.entry_work_left -= work
@@ -336,6 +338,31 @@ class Execution:
             if self._ends_early():
                 return position + 1
         return end
+
+    def _run_charged(self, definition: Definition, args: Args, *, charges: bool) -> Reply:
+        """Call the function of a command. With `charges`, measure its reply before anybody encodes it.
+
+        Raises:
+            ReplyError: Also if the command needs too many bytes. Then the commands that called it fail, too.
+        """
+        function = definition.function
+        assert function is not None, "`Finder` returns no others"
+        try:
+            reply: Reply = function(self._context, args)
+        except OverBudget:
+            raise self._too_big() from None
+        finally:
+            self._replied = 0
+        if charges:
+            self._replied = size_of(reply)
+            if self._replied > COMMAND_BYTES_MAX:
+                raise self._too_big()
+        return reply
+
+    def _too_big(self) -> ReplyError:
+        """Use up the bytes of the running command, and return its error."""
+        self._context.bytes_left = -1
+        return too_big(COMMAND_BYTES_MAX)
 
     def _ends_early(self) -> bool:
         """Tell whether the commands of the entry have done so much work that it ends here."""
@@ -355,12 +382,14 @@ class Execution:
         found, definitions, users = self._finder.look_up(alike, inside=True)
         calls = Calls(found, databases, definitions, [0] * len(found))
         replies: list[Reply] = []
-        if not users and self._keyspace.written_bytes <= ENTRY_BYTES_MAX:  # So they cannot fail together.
+        coming = len(args[1]) if context.level >= BYTES_LEVEL else 0
+        if not users and self._keyspace.written_bytes + coming <= ENTRY_BYTES_MAX:  # So they cannot fail.
             replies = calls.run_alike(context)
         if replies:
             return replies
         calls.commands = found = list(found)
         calls.prefetch(self._keyspace.databases)
+        replied = 0
         for position, command in enumerate(found):
             database = databases[position]
             if database != context.database:
@@ -368,6 +397,9 @@ class Execution:
             context.user = users[position] if users else None
             replies.append(self.run_inside(definitions[position], command))
             self._meter.count_failure(definitions[position], replies[-1])
+            replied += self._replied
+            if replied > COMMAND_BYTES_MAX:
+                raise self._too_big()
         return replies
 
     def _call(self, args: Args) -> Reply:
@@ -405,29 +437,35 @@ class Execution:
         if self._keyspace.written_bytes > 2 * ENTRY_BYTES_MAX:
             context.bytes_left = -1
             raise too_big(ENTRY_BYTES_MAX)
-        mark = len(journal)
-        function = definition.function
-        assert function is not None, "`_definition` returns no others"
         self._activity.call(definition.name)
+        mark, charges = len(journal), context.charges_bytes
+        self._keyspace.marks.append(mark)
+        self._budget.held = self._replied = 0
         try:
             context.inside = True
             if definition.work and context.level >= WORK_LEVEL:
                 context.spend(definition.work_of(args))
-            reply: Reply = function(context, args)
+            if charges and self.scripting.running:  # Words of scripts are copies, which no client has sent.
+                context.spend_bytes(sum(map(len, args)))
+            reply = self._run_charged(definition, args, charges=charges)
         except (DeadlineAhead, Unfinished, *_NODE_FAILED):
             raise
         except Exception as error:
             self._undo(mark)
             if context.work_left < 0 or context.bytes_left < 0:
                 raise
-            return self._refusal(definition, error)
+            reply = self._refusal(definition, error)
+        finally:
+            self._keyspace.marks.pop()
         return reply
 
     def _refusal(self, definition: Definition, error: Exception) -> ReplyError:
         """Return the reply for a command that raised an exception, and report it if it is our mistake."""
         if not isinstance(error, ReplyError):
             self._meter.count_internal_error(f"the command {definition.name.decode()}", error)
-        return refusal_of(error)
+        refusal = refusal_of(error)
+        self._replied = size_of(refusal) if self._context.charges_bytes else 0  # A script chooses its text.
+        return refusal
 
     def _undo(self, length: int) -> None:
         """Undo all changes after the first `length` changes."""
@@ -461,7 +499,7 @@ class Execution:
                 replies.append(self._run_read(calls.definitions[position], calls.commands[position]))
             except Unfinished:
                 break
-            cost = self._cost_of_read()
+            cost = max(self._cost_of_read(), self._replied, self._budget.used)
             if cost > HEAVY_BYTES:
                 self._meter.heavy.append(calls.commands[position])
             left -= READ_COMMAND_BYTES + cost
@@ -473,17 +511,17 @@ class Execution:
         context.revision = 0
         # A script may do as much as in the log.
         context.begin(WRITE_WORK_MAX if definition.flags & CALLS else READ_WORK_MAX)
+        self._budget.begin(COMMAND_BYTES_MAX)
         self.scripting.begin_read()
-        function = definition.function
-        assert function is not None, "`_find` returns no others"
         self._activity.command(definition.name)
         try:
-            reply: Reply = function(context, args)
+            reply = self._run_charged(definition, args, charges=True)
         except (DeadlineAhead, Unfinished, *_NODE_FAILED):
             raise
         except Exception as error:
             reply = self._refusal(definition, error)
-        assert not self._keyspace.journal, "a read wrote"
+        finally:
+            self._budget.end()
         self._meter.count_failure(definition, reply)
         return reply if definition is self._transaction else encode_strings(reply)
 

@@ -165,7 +165,7 @@ def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
     changed = ctx.open(Hash, args[1])
     values = []
     for field in fields:
-        values.append(changed.get(field))
+        values.append(changed.hold(field))
         changed.remove(field)
     if any(value is not None for value in values):
         ctx.save(args[1], changed, HASH_EVENT, "hdel")
@@ -219,7 +219,7 @@ def _allows(words: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
     """Tell whether the conditions of HSETEX hold."""
     if (b"NX" in words and not changed.empty) or (b"XX" in words and changed.empty):
         return False
-    there = [value is not None for value in changed.get_many(fields)]
+    there = [changed.get(field) is not None for field in fields]
     return not (b"FNX" in words and any(there)) and not (b"FXX" in words and not all(there))
 
 

@@ -42,6 +42,7 @@ from respraft.keyspace.record import (
     encode_record,
     reference_of,
 )
+from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
 
 FIRST_RELEASE: Final = 0
@@ -131,7 +132,7 @@ def replay(
             if name in _WRITES:
                 _WRITES[name](entry, args)
             keyspace.journal.clear()
-        keyspace.undo()
+        undo(keyspace.journal)
 
 
 def _require(condition: object) -> None:

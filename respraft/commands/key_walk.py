@@ -32,7 +32,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
     if not 0 <= cursor < PLACES:
         return 0, []
     found: list[bytes] = []
-    last = -1
+    last, all_live = -1, _all_live(ctx)
     for seen, placed_key in enumerate(ctx.data.keys_from(cursor)):
         place = place_of(placed_key)
         if seen >= count and place != last:
@@ -40,7 +40,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
         ctx.spend(1)
         last = place
         key = placed_key[PLACE_BYTES:]
-        if _all_live(ctx) or ctx.exists(key):
+        if all_live or ctx.exists(key):
             found.append(key)
     return 0, found
 
@@ -51,12 +51,12 @@ def random_key(ctx: Context) -> bytes | None:
     behind = ctx.data.keys_from(start)
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))
     nearest = [key[PLACE_BYTES:] for key in islice(chain(behind, in_front), RANDOM_KEYS)]
-    live = [key for key in nearest if _all_live(ctx) or ctx.exists(key)]
+    live = nearest if _all_live(ctx) else [key for key in nearest if ctx.exists(key)]
     return ctx.random.choice(live) if live else next(all_keys(ctx), None)
 
 
 def _all_live(ctx: Context) -> bool:
-    return ctx.now_ms < ctx.data.first_deadline
+    return not ctx.data.has_due(ctx.now_ms)
 
 
 def _expired_keys(ctx: Context) -> Sequence[bytes] | set[bytes]:

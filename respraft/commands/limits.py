@@ -10,7 +10,8 @@ READ_WORK_MAX: Final = 250_000
 """Elements that one reading command may touch: about 0.4 s on the event loop of one node."""
 
 COMMAND_BYTES_MAX: Final = 256 << 20
-"""Bytes of values that one command may look at. MGET of a thousand large values is refused."""
+"""Bytes of values that one command may look at. MGET of a thousand large values is refused. The same limit
+holds for the rows that it keeps in memory, for those that it writes, and for its reply."""
 
 TRANSACTION_WORK_MAX: Final = 300_000
 """Elements that all commands of a transaction may touch. Client libraries send whole pipelines as
@@ -40,12 +41,13 @@ ms."""
 READ_ELEMENT_BYTES: Final = 256
 """Each element that a read looks at counts for this many bytes. This bounds KEYS in each turn, too."""
 
-REHEARSAL_WORK_MAX: Final = 5_000
-"""A rehearsal ends when its commands have touched so many elements: about 10 ms."""
-
 WORK_LEVEL: Final = 2
 """The feature level from which `Definition.work_of` and `spend_more` count. Release 0.1.0 does not know this
 work, and all nodes of a cluster must stop the same transactions."""
+
+BYTES_LEVEL: Final = 3
+"""The feature level from which writes are charged for rows (`keyspace/budget.py`) and for their replies.
+Earlier releases do not count these bytes. Reads always do."""
 
 REPLIES_LEVEL: Final = 2
 """The feature level from which some unusual calls get the replies of Redis. Release 0.1.0 gives others, and

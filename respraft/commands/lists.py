@@ -24,6 +24,7 @@ from respraft.commands.definition import (
     counted,
 )
 from respraft.commands.effects import LIST_EVENT
+from respraft.commands.limits import BYTES_LEVEL
 from respraft.commands.list_ends import pop_first, push, take
 from respraft.commands.long_reads import read_all
 from respraft.commands.numbers import parse_int64
@@ -196,7 +197,7 @@ def ltrim(ctx: Context, args: list[bytes]) -> SimpleString:
         start, stop = slice_of(start, stop, len(changed))
         kept = stop - start
         ctx.spend(min(kept, len(changed) - kept))
-        changed.trim(start, stop)
+        changed.trim(start, stop, in_place=ctx.level >= BYTES_LEVEL)
         ctx.save(args[1], changed, LIST_EVENT, "ltrim")
     return OK
 

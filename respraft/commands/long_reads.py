@@ -35,7 +35,7 @@ class Unfinished(Exception):
 class _Progress:
     """What a read has so far."""
 
-    __slots__ = ("args", "elements", "idle_turns", "position", "record", "restarts")
+    __slots__ = ("args", "elements", "held", "idle_turns", "position", "record", "restarts")
 
     def __init__(self, args: list[bytes], record: bytes | None, restarts: int) -> None:
         self.args = args
@@ -45,6 +45,8 @@ class _Progress:
         self.restarts = restarts
         self.position = 0
         self.elements: list[Any] = []
+        self.held = 0
+        """What the elements count for in the budget of each turn."""
         self.idle_turns = 0
 
 
@@ -74,7 +76,9 @@ def read_all(
         progress = reads[identity] = _Progress(ctx.request, record, restarts)
     start = progress.position
     stop = min(size, start + SLICE_ELEMENTS) if progress.restarts < RESTARTS_MAX else size
+    ctx.budget.held += progress.held
     progress.elements += part(start, stop)
+    progress.held = ctx.budget.held
     progress.position = stop
     progress.idle_turns = 0
     if stop < size:

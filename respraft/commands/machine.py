@@ -117,7 +117,11 @@ class KeyspaceMachine:
         """Run one committed batch and the reads inside it; return the replies in that order."""
         self._keyspace.begin()
         if self._level == FIRST_RELEASE and not self._has_old_rows:
-            replay(self._keyspace, index, time_ms, commands, databases)
+            self._keyspace.allow_writes(allowed=True)
+            try:
+                replay(self._keyspace, index, time_ms, commands, databases)
+            finally:
+                self._keyspace.allow_writes(allowed=False)
             return []
         self._commands = len(commands)
         start_s = self.meter.clock_s()

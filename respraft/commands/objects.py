@@ -152,7 +152,7 @@ def usage(ctx: Context, args: Args) -> int | None:
     if record.type in (HASH, SET, SORTED_SET):  # One row for each element.
         opened = ctx.open(_CLASSES[record.type], args[2])
         return size + opened.size + ROW_OVERHEAD_BYTES * len(opened)
-    for row, value in ctx.data.rows(int.from_bytes(record.reference[1:], "big")).items():
+    for row, value in ctx.data.rows(int.from_bytes(record.reference[1:], "big")).items(held=False):
         ctx.spend(1)
         size += ROW_OVERHEAD_BYTES + len(row) + len(value)
     return size
@@ -214,7 +214,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
     work_left = ctx.work_left
     try:
-        value = decode_value(payload, ctx.spend)
+        value = decode_value(payload, ctx.spend, ctx.spend_more_bytes)
     except BadValue:
         raise ReplyError("ERR", "Bad data format") from None
     deleted = ctx.delete(key)

@@ -13,8 +13,9 @@ from typing import Final
 from respraft.commands.context import Context
 from respraft.commands.definition import Args, Definition
 from respraft.commands.effects import PASSED_ON
-from respraft.commands.limits import ENTRY_BYTES_MAX, WORK_LEVEL
+from respraft.commands.limits import BYTES_LEVEL, ENTRY_BYTES_MAX, WORK_LEVEL
 from respraft.commands.lists import blpop, brpop, lpush, rpush
+from respraft.keyspace.budget import TOUCHED_PER_HELD
 from respraft.keyspace.chunks import LENGTH_BYTES
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import CHUNK_BYTES_MAX
@@ -68,4 +69,6 @@ def pass_on(
     keyspace.written_bytes = written_bytes
     ctx.entry_work_left -= push_work + pop_work
     ctx.entry_bytes_left -= record_bytes
+    if ctx.level >= BYTES_LEVEL:
+        ctx.entry_bytes_left -= len(key) + len(element) + len(element) // TOUCHED_PER_HELD  # The pop.
     return [1, [key, element]]

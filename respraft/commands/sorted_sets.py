@@ -321,4 +321,7 @@ def _drawn(ctx: Context, found: SortedSet, count: int) -> list[bytes]:
     spend_on_draws(ctx, found, count, size)
     if found.empty or not count:
         return []
-    return draw(ctx.random, size, count, found.entries_at)
+    entries = draw(ctx.random, size, count, found.entries_at)
+    if count < 0:
+        ctx.budget.hold(sum(map(len, entries)))  # The reply has a copy of each one that repeats.
+    return entries

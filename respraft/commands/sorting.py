@@ -21,6 +21,9 @@ from respraft.resp.errors import ReplyError, syntax_error, wrong_type
 _ELEMENT: Final = b"#"
 """GET # returns the element itself."""
 
+_VALUE_BYTES: Final = 64
+"""Memory of one value in the result and in its encoding, besides its bytes."""
+
 
 @dataclass(slots=True)
 class _Options:
@@ -48,6 +51,7 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     """Return the elements of a key in order, or store them as a list."""
     options = _parse(args)
     found = _sorted(ctx, args[1], options)
+    ctx.budget.hold(len(found) * len(options.get) * _VALUE_BYTES)
     values = [_value(ctx, pattern, element) for element in found for pattern in options.get or [_ELEMENT]]
     if options.target is None:
         return values
@@ -149,6 +153,7 @@ def _value(ctx: Context, pattern: bytes, element: bytes) -> bytes | None:
     """Return the value of the key, or of the field `key->field`, that a pattern names for an element."""
     if pattern == _ELEMENT:
         return element
+    ctx.budget.touch(len(pattern) + len(element))
     front, star, back = pattern.partition(b"*")
     if not star:
         return None
@@ -160,4 +165,4 @@ def _value(ctx: Context, pattern: bytes, element: bytes) -> bytes | None:
     record = ctx.find(key)
     if record is None or record.type != (HASH if name else STRING):
         return None
-    return ctx.open(Hash, key).get(name) if name else ctx.get_string(key)
+    return ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)

@@ -24,7 +24,7 @@ class StoreWrite:
 class Changes:
     """What one write changes in one map."""
 
-    __slots__ = ("_order", "clears", "created", "hides", "placed", "rows", "write")
+    __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "rows", "write")
 
     def __init__(self, *, placed: bool, hides: bool = False, clears: bool = False) -> None:
         self.placed = placed
@@ -33,6 +33,8 @@ class Changes:
         """New values. None: the row is deleted."""
         self.created: set[bytes] = set()
         """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
+        self.copies: dict[bytes, tuple[int, int]] = {}
+        """Where the journal may have the last two old values of a row (`Rows._needs_copy`)."""
         self.hides = hides
         """True: no row below counts."""
         self.clears = clears

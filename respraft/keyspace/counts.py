@@ -296,6 +296,7 @@ class Counts:
     def _row(self, key: bytes) -> bytes:
         value = self._rows.get(self._prefix + key)
         assert value is not None, "the sequence has not been created"
+        self._rows.budget.touch_row(value)
         return value
 
     def _put(self, key: bytes, value: bytes) -> None:

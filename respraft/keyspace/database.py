@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
+from respraft.keyspace.budget import Budget
 from respraft.keyspace.changes import StoreWrite
 from respraft.keyspace.record import (
     ELEMENTS,
@@ -47,7 +48,7 @@ from respraft.keyspace.record import (
     reference_of,
     without_place,
 )
-from respraft.keyspace.rows import MAP_BYTES, Journal, Rows, Tally
+from respraft.keyspace.rows import Journal, Rows, Tally
 from respraft.keyspace.settings import Settings
 from respraft.storage.state_interface import StateStore
 
@@ -133,6 +134,7 @@ class Database:
         "_store",
         "_stored_counts",
         "_tally",
+        "budget",
         "clearing",
         "clears",
         "collections",
@@ -157,6 +159,7 @@ class Database:
         journal: Journal,
         next_number: Callable[[], int],
         settings: Settings,
+        budget: Budget,
     ) -> None:
         """Open a database.
 
@@ -167,6 +170,7 @@ class Database:
             journal: Gets each change that may have to be undone.
             next_number: Returns a number for the rows of a large value. No number comes twice.
             settings: For the values. All databases have the same.
+            budget: Gets the charges for rows.
         """
         self._store = store
         self._tally = tally
@@ -174,6 +178,7 @@ class Database:
         self._next_number = next_number
         self.number = number
         self.settings = settings
+        self.budget = budget
         self.records = self._rows(RECORDS)
         """By key."""
         self.deadlines = self._rows(EXPIRY)
@@ -258,6 +263,7 @@ class Database:
             deadlines: One for each command, later than now, or NO_DEADLINE. None: no string has one.
             revisions: One for each command.
         """
+        self._tally.check_writable()
         mark = len(self._journal)
         records = encode_strings(revisions, values, deadlines)
         has_large = max(map(len, values)) > INLINE_BYTES_MAX
@@ -281,6 +287,15 @@ class Database:
         return self.records.keys(place_start(place))
 
     # Deadlines.
+
+    def has_due(self, time_ms: int) -> bool:
+        """Tell whether a deadline is at or before a time. `first_deadline` alone differs between nodes."""
+        if time_ms < self.first_deadline:
+            return False
+        return (
+            next(self.deadlines.keys(self.first_entry, index_key(time_ms + 1, b""), held=False), None)
+            is not None
+        )
 
     def ends_to(self, time_ms: int) -> Iterator[tuple[int, bytes]]:
         """Yield when keys vanish that do so up to a time, and the keys."""
@@ -351,6 +366,7 @@ class Database:
     def drop(self, reference: bytes) -> None:
         """Delete everything that a reference leads to. The rows of a collection go later, on the store's
         thread."""
+        self._tally.check_writable()
         if not reference:
             return  # A head (`first_release.py`). Its prefix would be that of all collections.
         if reference[:1] == VALUES:
@@ -380,6 +396,7 @@ class Database:
 
     def clear(self) -> None:
         """Delete everything, in one step however much it is."""
+        self._tally.check_writable()
         self._journal.append(_Cleared(self))
         self.close_maps()
         self.records = self._rows(RECORDS, clears=True)
@@ -418,6 +435,7 @@ class Database:
             placed=kind == RECORDS,
             empty=clears,
             clears=clears,
+            budget=self.budget,
         )
 
     def _collection(self, prefix: bytes) -> Rows:
@@ -426,7 +444,9 @@ class Database:
 
     def _open_collection(self, prefix: bytes, *, empty: bool) -> Rows:
         assert prefix not in self.collections, "a prefix has one open map"
-        rows = Rows(self._store, prefix, self._tally, self._journal, empty=empty, own_bytes=MAP_BYTES)
+        rows = Rows(
+            self._store, prefix, self._tally, self._journal, empty=empty, collection=True, budget=self.budget
+        )
         self.collections[prefix] = rows
         return rows
 

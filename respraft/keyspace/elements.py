@@ -8,7 +8,7 @@ same on every node, and two sets have the same order.
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from respraft.keyspace.database import Database
@@ -24,6 +24,9 @@ _GET_COST: Final = 4
 
 MANY: Final = 16
 """To count so many new rows at once is quicker than one by one."""
+
+AT_ONCE_BYTES_MAX: Final = 64 << 20
+"""The values of a larger collection are read one by one, so that each is charged before the next one."""
 
 _RANKS: Final = b"r"
 
@@ -57,13 +60,13 @@ class Elements:
 
     def fill(self, pairs: list[tuple[bytes, bytes]]) -> None:
         """Add the first elements. Each name comes once, and there is at least one."""
-        names = all_placed([name for name, _ in pairs])
-        put = self._rows.put
-        for name, (_, value) in zip(names, pairs, strict=True):
-            put(name, value, new=True)
-            self.size += len(name) - PLACE_BYTES + len(value)
-        self.count = len(names)
-        self._ranks.create(sorted(names))
+        keys: list[bytes] = []
+        for name, value in pairs:
+            keys.append(placed(name))
+            self._rows.put(keys[-1], value, new=True)
+            self.size += len(name) + len(value)
+        self.count = len(keys)
+        self._ranks.create(sorted(keys))
 
     def get(self, name: bytes) -> bytes | None:
         """Return a value; None if there is no such element."""
@@ -71,14 +74,19 @@ class Elements:
 
     def get_many(self, names: list[bytes]) -> list[bytes | None]:
         """Return the value of each name, in order."""
-        return self._rows.get_many(all_placed(names))
+        values: list[bytes | None] = []
+        for value in self._values(all_placed(names)):
+            self._rows.budget.hold(0 if value is None else len(value))
+            values.append(value)
+        return values
 
     def contains_each(self, names: list[bytes]) -> list[bool]:
         """Tell for each name whether it is there."""
+        self._rows.budget.touch(sum(map(len, names)))
         keys = all_placed(names)
         if len(keys) * _GET_COST < self.count:
             return [value is not None for value in self._rows.get_many(keys)]
-        there = set(keys).intersection(self._rows.keys())
+        there = set(keys).intersection(self._rows.keys(held=False))
         return [key in there for key in keys]
 
     def put(self, name: bytes, value: bytes) -> bytes | None:
@@ -101,7 +109,7 @@ class Elements:
             return sum([self.put(name, value) is None for name, value in pairs.items()])
         keys = all_placed(list(pairs))
         new: list[bytes] = []
-        for key, value, old in zip(keys, pairs.values(), self._rows.get_many(keys), strict=True):
+        for key, value, old in zip(keys, pairs.values(), self._values(keys), strict=True):
             if old is None:
                 new.append(key)
                 self.size += len(key) - PLACE_BYTES + len(value)
@@ -153,3 +161,6 @@ class Elements:
             last = place
             found.append((key[PLACE_BYTES:], value))
         return 0, found
+
+    def _values(self, keys: list[bytes]) -> Iterable[bytes | None]:
+        return self._rows.get_many(keys) if self.size <= AT_ONCE_BYTES_MAX else map(self._rows.get, keys)

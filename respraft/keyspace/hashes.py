@@ -161,7 +161,13 @@ class Hash:
         """Return the value of each field, in order."""
         if self.collection and self.first_deadline > self._now_ms:
             return self._elements.get_many(fields)
-        return [self.get(field) for field in fields]
+        return [self.hold(field) for field in fields]
+
+    def hold(self, field: bytes) -> bytes | None:
+        """Return what `get` returns, for a command that keeps many values."""
+        value = self.get(field)
+        self._database.budget.hold(0 if value is None else len(value))
+        return value
 
     def put(self, field: bytes, value: bytes, *, keep_deadline: bool = False) -> bool:
         """Add a field or change its value; return whether it is new. Its deadline goes, unless it is kept."""

@@ -15,6 +15,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
+from respraft.keyspace.budget import PINNED_BYTES_MAX, Budget
 from respraft.keyspace.changes import Changes, StoreWrite
 from respraft.keyspace.database import Database
 from respraft.keyspace.executed import Executed
@@ -32,7 +33,7 @@ from respraft.keyspace.record import (
     USERS,
     prefix_of,
 )
-from respraft.keyspace.rows import Journal, Rows, Tally, end_of, undo
+from respraft.keyspace.rows import Journal, Rows, Tally, end_of
 from respraft.keyspace.scripts import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.texts import Texts
@@ -97,7 +98,12 @@ class Keyspace:
         self._store = store
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max // 2
-        self._tally = Tally()
+        self._tally = Tally(read_bytes_max + PINNED_BYTES_MAX)
+        self.marks: Final = self._tally.marks
+        """See `Tally.marks`."""
+        self.budget: Final = Budget()
+        """For the databases of clients. The others charge nothing, as each node reads them at its own
+        times."""
         self.evicted_bytes = 0
         """How much `trim` has forgotten."""
         self.journal: Journal = []
@@ -105,9 +111,17 @@ class Keyspace:
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
         self.number = int.from_bytes(self.meta(META_NUMBER) or b"", "big")
         """Of the last row of a large value. It is a part of the state."""
-        self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal)
+        self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
         self._by_number = [
-            Database(store, number, self._tally, self.journal, self._next_number, self.settings)
+            Database(
+                store,
+                number,
+                self._tally,
+                self.journal,
+                self._next_number,
+                self.settings,
+                self.budget if number < DATABASES else Budget(),
+            )
             for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES)
         ]
         order = self.meta(META_DATABASES) or bytes(range(DATABASES))
@@ -129,6 +143,10 @@ class Keyspace:
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._due = False  # What has gathered should go to the store as soon as the store is free.
         self._full = False  # Nothing more may gather before that.
+
+    def allow_writes(self, *, allowed: bool) -> None:
+        """Let changes happen, or let them raise ReadOnly before they change anything."""
+        self._tally.writable = allowed
 
     def begin(self) -> None:
         """Begin a run, unless one has begun. `commit` ends it."""
@@ -160,12 +178,9 @@ class Keyspace:
         self.journal.clear()
         return expired
 
-    def undo(self) -> None:
-        """Take back what the present command has changed."""
-        undo(self.journal)
-
     def swap(self, first: int, second: int, revision: int) -> None:
         """Exchange two databases. `revision` is their entry in `swap_revisions`."""
+        self._tally.check_writable()
         self.journal.append(_Swapped(self, first, second))
         databases = self.databases
         databases[first], databases[second] = databases[second], databases[first]
@@ -279,7 +294,14 @@ class Keyspace:
                 turns -= 1
         self.evicted_bytes += before - self._tally.read_bytes
 
+    def unpin(self) -> None:
+        """Let the read cache forget the large rows that commands have got. Call this between commands."""
+        self.budget.unpin()
+        if self._tally.read_bytes > self._tally.read_bytes_max:
+            self.trim()
+
     def _next_number(self) -> int:
+        self._tally.check_writable()
         self.number += 1
         return self.number
 

@@ -19,6 +19,7 @@ from itertools import islice
 from typing import ClassVar, Final
 
 from respraft.keyspace import chunks
+from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.chunks import LENGTH_BYTES
 from respraft.keyspace.counts import Counts, Place
 from respraft.keyspace.database import Database
@@ -35,6 +36,9 @@ CHUNK_ELEMENTS_MIN: Final = 32
 
 PACKED_AGAIN_MAX: Final = 32
 """A list that has shrunk to so many elements moves back into its record, if they are small."""
+
+TRIMMED_IN_PLACE_MAX: Final = 32
+"""To pop so many elements is cheaper than to copy large ones that stay."""
 
 _EMPTY: Final = b"\0"
 _head: Final = struct.Struct(">QQQ")
@@ -107,7 +111,9 @@ class List:
         """Remove up to `count` elements from the end, the last one first, or from the front. Return them."""
         popped: list[bytes] = []
         while len(popped) < count and self._size:
-            popped += self._pop_chunk(count - len(popped), front=front)
+            elements = self._pop_chunk(count - len(popped), front=front)
+            self._database.budget.hold(sum(map(len, elements)))
+            popped += elements
         self._shrink()
         return popped
 
@@ -143,7 +149,9 @@ class List:
         page, part, skipped = self._counts.find_at(start)
         left = stop - start
         for _, name, count in self._counts.walk((page, part)):
-            yield from chunks.unpack(self._chunk(name))[skipped : skipped + left]
+            chunk = self._chunk(name)
+            self._database.budget.hold(len(chunk))
+            yield from chunks.unpack(chunk)[skipped : skipped + left]
             left -= count - skipped
             if left <= 0:
                 return
@@ -197,17 +205,19 @@ class List:
         self._shrink()
         return count - left
 
-    def trim(self, start: int, stop: int) -> None:
+    def trim(self, start: int, stop: int, *, in_place: bool = False) -> None:
         """Keep only the elements from index `start` on, up to `stop`.
 
-        The work grows with the elements that stay or with those that go, whichever are fewer.
+        The work grows with the elements that stay or with those that go, whichever are fewer. With
+        `in_place`, large elements are not copied if few elements go. That gives other rows.
         """
         stop = min(stop, self._size)
+        in_place &= self._size - (stop - start) <= TRIMMED_IN_PLACE_MAX and self.size > LARGE_ROW_BYTES
         if start >= stop:
             self.clear()
-        elif self.collection and stop - start > self._size // 2:
-            self.pop(self._size - stop)
-            self.pop(start, front=True)
+        elif self.collection and (in_place or stop - start > self._size // 2):
+            self._discard(self._size - stop, front=False)
+            self._discard(start, front=True)
         else:
             kept = list(self.elements(start, stop))
             self.clear()
@@ -270,6 +280,12 @@ class List:
         self._size += len(elements)
         self._bytes += sum(map(len, elements))
         self._describe()
+
+    def _discard(self, count: int, *, front: bool) -> None:
+        """Do what `pop` does, and keep no element. The list has that many."""
+        while count:
+            count -= len(self._pop_chunk(count, front=front))
+        self._shrink()
 
     def _pop_chunk(self, count: int, *, front: bool) -> list[bytes]:
         """Pop up to `count` elements from the first or last chunk."""
@@ -348,9 +364,9 @@ class List:
         if len(elements) + added > CHUNK_ELEMENTS_MAX * 3 // 4:
             return
         other = counts.name(following)
-        chunk = chunks.pack(elements) + self._chunk(other)
-        if len(chunk) <= CHUNK_BYTES_MAX * 3 // 4:
-            self._rows.put(name, chunk)
+        chunk, behind = chunks.pack(elements), self._chunk(other)
+        if len(chunk) + len(behind) <= CHUNK_BYTES_MAX * 3 // 4:
+            self._rows.put(name, chunk + behind)
             self._rows.delete(other)
             counts.remove(following)
             counts.change(place, added)
@@ -363,7 +379,9 @@ class List:
         else:
             chunk_list = self._counts.walk(self._counts.last() if reverse else (0, 0), reverse=reverse)
         for place, name, count in chunk_list:
-            found = chunks.find(self._chunk(name) if self.collection else self.value[1:], element)
+            chunk = self._chunk(name) if self.collection else self.value[1:]
+            self._database.budget.touch(len(chunk))
+            found = chunks.find(chunk, element) if len(element) < len(chunk) else []
             yield place, name, count, found[::-1] if reverse else found
 
     def _shrink(self) -> None:

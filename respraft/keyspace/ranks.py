@@ -107,11 +107,11 @@ class Ranks:
         """Return how many rows have a smaller key."""
         counts = self._counts
         place = counts.find(key)
-        return counts.before(place) + sum(1 for _ in self._rows.keys(counts.name(place), key))
+        return counts.before(place) + sum(1 for _ in self._rows.keys(counts.name(place), key, held=False))
 
     def key_at(self, rank: int) -> bytes:
         """Return the key of the row that has `rank` rows before it."""
-        return next(self.items(rank))[0]
+        return next(self._walk(rank))[0]
 
     def items(self, rank: int, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield key and value of the row that has `rank` rows before it, and of all rows behind it.
@@ -119,15 +119,26 @@ class Ranks:
         With `reverse`: of all rows before it, the largest key first. The map must not change while this goes
         on.
         """
+        budget = self._rows.budget
+        for item in self._walk(rank, reverse=reverse):
+            budget.hold(len(item[0]) + len(item[1]))
+            yield item
+
+    def _walk(self, rank: int, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        """Yield what `items` yields, for a caller that charges the rows which it keeps."""
         counts = self._counts
         page, part, skipped = counts.find_at(rank)
         if not reverse:
             # Stop behind the last row. Looking for another one would pass over deleted rows.
             return islice(
-                self._rows.items(counts.name((page, part))), skipped, skipped + counts.total() - rank
+                self._rows.items(counts.name((page, part)), held=False),
+                skipped,
+                skipped + counts.total() - rank,
             )
         high = counts.next((page, part))
-        items = self._rows.items(self.bounds()[0], None if high is None else counts.name(high), reverse=True)
+        items = self._rows.items(
+            self.bounds()[0], None if high is None else counts.name(high), reverse=True, held=False
+        )
         return islice(items, counts.count((page, part)) - 1 - skipped, None)
 
     def items_at(self, positions: list[int]) -> list[tuple[bytes, bytes]]:
@@ -139,10 +150,11 @@ class Ranks:
         for position in positions:
             ahead = position - passed
             if ahead >= PART_ROWS_MAX:
-                items = self.items(position)
+                items = self._walk(position)
                 ahead = 1
             if ahead:
                 item = next(islice(items, ahead - 1, None))
+                self._rows.budget.hold(len(item[0]) + len(item[1]))
             passed = position
             found.append(item)
         return found
@@ -158,7 +170,7 @@ class Ranks:
         """Make two parts out of one."""
         counts = self._counts
         half = PART_ROWS_MAX // 2
-        before, after = islice(self._rows.keys(counts.name(place)), half - 1, half + 1)
+        before, after = islice(self._rows.keys(counts.name(place), held=False), half - 1, half + 1)
         moved = half - counts.count(place)
         counts.change(place, moved)
         page, part = place
@@ -200,7 +212,11 @@ def _parts(keys: list[bytes]) -> tuple[list[bytes], list[int]]:
 
 def _between(before: bytes, after: bytes) -> bytes:
     """Return the shortest key with before < key <= after."""
-    length = 1
-    while after[:length] <= before:
-        length += 1
-    return after[:length]
+    low, high = 1, len(after)  # Bisection, because keys may share megabytes.
+    while low < high:
+        length = (low + high) // 2
+        if after[:length] <= before:
+            low = length + 1
+        else:
+            high = length
+    return after[:low]

@@ -20,9 +20,9 @@ that the store always has the state at the end of a log entry. `hand_over` is th
 
 from collections.abc import Iterator
 from itertools import islice, repeat
-from operator import itemgetter
 from typing import Final, Protocol, TypeAlias
 
+from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, Budget
 from respraft.keyspace.changes import UNKNOWN, Changes, StoreWrite, changed_keys, newest
 from respraft.keyspace.record import placed, without_place
 from respraft.storage.state_interface import StateStore
@@ -49,6 +49,20 @@ class Undo(Protocol):
         ...
 
 
+class _Superseded:
+    """Stands in the journal for a change that an earlier one takes back, too."""
+
+    def undo(self) -> None:
+        """Do nothing."""
+
+
+_SUPERSEDED: Final = _Superseded()
+
+
+class ReadOnly(Exception):
+    """Something else than a write of a committed entry has tried to change the keyspace."""
+
+
 def undo(journal: Journal, mark: int = 0) -> None:
     """Take back what the journal has from position `mark` on, the last change first."""
     while len(journal) > mark:
@@ -63,9 +77,23 @@ def undo(journal: Journal, mark: int = 0) -> None:
 class Tally:
     """What the maps of a keyspace have in memory. They share this object and keep it up to date."""
 
-    __slots__ = ("changed", "changed_bytes", "read_bytes", "reading", "written_bytes")
+    __slots__ = (
+        "changed",
+        "changed_bytes",
+        "marks",
+        "read_bytes",
+        "read_bytes_max",
+        "reading",
+        "writable",
+        "written_bytes",
+    )
 
-    def __init__(self) -> None:
+    def __init__(self, read_bytes_max: int = 1 << 62) -> None:
+        self.writable = True
+        """False: each change raises ReadOnly."""
+        self.marks = [0]
+        """Where the running commands have begun in the journal, the outermost one first. Rows are undone to
+        these positions only."""
         self.changed: dict[Rows, None] = {}
         """Open maps with changes since the last hand-over."""
         self.changed_bytes = 0
@@ -74,8 +102,15 @@ class Tally:
         """Open maps that may have memory to give back, all collections among them. The oldest comes first."""
         self.read_bytes = 0
         """The sum of `weigh_read` of all open maps."""
+        self.read_bytes_max = read_bytes_max
+        """Above this, maps cache only the rows that a budget pins."""
         self.written_bytes = 0
         """See `Keyspace.written_bytes`."""
+
+    def check_writable(self) -> None:
+        """Raise ReadOnly unless the keyspace may change. Each way to change it calls this first."""
+        if not self.writable:
+            raise ReadOnly
 
 
 class Rows:
@@ -83,14 +118,15 @@ class Rows:
 
     __slots__ = (
         "_below",
+        "_collection",
         "_journal",
         "_open",
-        "_own_bytes",
         "_placed",
         "_read",
         "_recent",
         "_store",
         "_tally",
+        "budget",
         "prefix",
     )
 
@@ -104,7 +140,8 @@ class Rows:
         placed: bool = False,
         empty: bool = False,
         clears: bool = False,
-        own_bytes: int = 0,
+        collection: bool = False,
+        budget: Budget | None = None,
     ) -> None:
         """Open the map of a prefix.
 
@@ -117,7 +154,8 @@ class Rows:
                 keys that it yields, have the place in front.
             empty: True: the store has no row of this prefix that counts, and need not be asked.
             clears: True: the store has such rows, and must delete them.
-            own_bytes: What the map counts for without any row. Only maps that can be evicted count.
+            collection: True: the map itself counts in the tally, and its writes are charged.
+            budget: Gets the charges.
         """
         self.prefix: Final = prefix
         self._store = store
@@ -127,7 +165,8 @@ class Rows:
         self._recent = Changes(placed=placed, hides=empty, clears=clears)
         self._below: list[Changes] = []
         self._read: dict[bytes, bytes | None] = {}
-        self._own_bytes = own_bytes
+        self._collection = collection
+        self.budget: Final = budget or Budget()
         self._open = False
         self.open()
 
@@ -137,7 +176,7 @@ class Rows:
         self._open = True
         tally = self._tally
         tally.reading[self] = None
-        tally.read_bytes += self._own_bytes
+        tally.read_bytes += MAP_BYTES if self._collection else 0
         if self.changed:
             tally.changed[self] = None
 
@@ -162,16 +201,28 @@ class Rows:
             value = self._find_below(key)
             if value is UNKNOWN:
                 value = self._store.get(self.prefix + (placed(key) if self._placed else key))
-                self._keep_one(key, value)
+                if self._charge_get(key, value) or self._tally.read_bytes <= self._tally.read_bytes_max:
+                    self._keep_one(key, value)
+                return value
+        if value is not None and len(value) > LARGE_ROW_BYTES:
+            self._charge_get(key, value)
         return value
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Return the value of each row, in order. The store is asked once for all of them."""
+        """Return the value of each row, in order. The store is asked once for all of them.
+
+        Nothing is charged. The caller knows that the rows are small together.
+        """
         values = list(map(self._recent.rows.get, keys, repeat(UNKNOWN)))
         missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
         if not missing:
             return values
-        found = self._find_many_below(missing, keep=True)
+        keep = self._tally.read_bytes <= self._tally.read_bytes_max
+        if self._collection:  # A large row may be named many times.
+            once = list(dict.fromkeys(missing))
+            by_key = dict(zip(once, self._find_many_below(once, keep=keep), strict=True))
+            return _filled(values, [by_key[key] for key in missing])
+        found = self._find_many_below(missing, keep=keep)
         return _filled(values, found)
 
     def put(self, key: bytes, value: bytes, *, new: bool = False) -> None:
@@ -198,6 +249,7 @@ class Rows:
     def replace_many(self, rows: dict[bytes, bytes]) -> list[bytes | None]:
         """Create or overwrite many rows; return the value that each had before. This cannot be undone."""
         recent, tally = self._recent, self._tally
+        tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
         keys = list(rows)
@@ -215,6 +267,7 @@ class Rows:
     def create_many(self, keys: list[bytes], values: list[bytes]) -> None:
         """Create rows that are not there, as the caller knows. This cannot be undone."""
         recent, tally = self._recent, self._tally
+        tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
         coming = [key for key in keys if key not in recent.rows]
@@ -229,6 +282,7 @@ class Rows:
     def delete_many(self, keys: list[bytes]) -> None:
         """Delete rows that are there, as the caller knows. This cannot be undone."""
         recent, tally = self._recent, self._tally
+        tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
         created = recent.created
@@ -248,7 +302,7 @@ class Rows:
         tally.changed_bytes += ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
 
     def items(
-        self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False
+        self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield key and value of the rows with low <= key < high, in the order of their keys.
 
@@ -256,6 +310,7 @@ class Rows:
             low: Where the range begins.
             high: Where it ends; None: at the end of the map.
             reverse: True: the largest key first.
+            held: False: the caller keeps no row, or charges those that it keeps (`budget.py`).
 
         The map must not change while this goes on: collect the keys first.
         """
@@ -263,15 +318,17 @@ class Rows:
         stored: Iterator[tuple[bytes, bytes]] = iter(())
         if not hidden:
             stored = self._store.iterate(*self._store_range(low, high), reverse=reverse)
-        return self._merged(over, stored, low, high, reverse=reverse)
+        return _charged_items(self._merged(over, stored, low, high, reverse=reverse), self.budget, held=held)
 
-    def keys(self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False) -> Iterator[bytes]:
+    def keys(
+        self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
+    ) -> Iterator[bytes]:
         """Yield the keys that `items` would yield, without reading values."""
         over, hidden = self._not_written()
         stored: Iterator[tuple[bytes, bytes]] = iter(())
         if not hidden:
             stored = zip(self._store.keys(*self._store_range(low, high), reverse=reverse), repeat(b""))
-        return map(_FIRST, self._merged(over, stored, low, high, reverse=reverse))
+        return _charged_keys(self._merged(over, stored, low, high, reverse=reverse), self.budget, held=held)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Take one change back."""
@@ -334,16 +391,21 @@ class Rows:
 
     def weigh_read(self) -> int:
         """Return the memory of the map itself, and of the rows that were read from the store."""
-        return self._own_bytes + _memory_of_all(self._read)
+        return (MAP_BYTES if self._collection else 0) + _memory_of_all(self._read)
 
     def _change(self, key: bytes, value: bytes | None, *, new: bool) -> None:
         recent, tally = self._recent, self._tally
+        if not (tally.writable and self._open):
+            raise ReadOnly
+        if self._collection:
+            self.budget.write(self.prefix, key, len(key) + (0 if value is None else len(value)), new=new)
         rows = recent.rows
         if not rows:
             tally.changed[self] = None
         before = rows.get(key, UNKNOWN)
         created = before is not UNKNOWN and key in recent.created
-        self._journal.append((self, key, before, created))
+        if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
+            self._journal.append((self, key, before, created))
         if before is UNKNOWN:
             read = self._read.pop(key, UNKNOWN)
             if read is not UNKNOWN:
@@ -364,6 +426,37 @@ class Rows:
         rows[key] = value
         if value is not None:
             tally.changed_bytes += len(value)
+
+    def _needs_copy(self, key: bytes) -> bool:
+        """Tell whether the journal must get the old value of a row, as its next change.
+
+        One copy for each running command is enough to undo it. So this frees the copy of a command that has
+        ended, and a transaction that changes a row 100,000 times keeps three copies.
+        """
+        journal, marks, copies = self._journal, self._tally.marks, self._recent.copies
+        first, last = copies.get(key, (-1, -1))
+        if not self._has_copy_at(last, key):
+            last = first if self._has_copy_at(first, key) else -1
+        if last >= marks[-1]:
+            return False
+        if first < last and self._has_copy_at(first, key) and not any(first < mark <= last for mark in marks):
+            journal[last] = _SUPERSEDED
+            last = first
+        copies[key] = last, len(journal)
+        return True
+
+    def _has_copy_at(self, position: int, key: bytes) -> bool:
+        """Tell whether the journal still has a change of a row at a position."""
+        if not 0 <= position < len(self._journal):
+            return False
+        change = self._journal[position]
+        return isinstance(change, tuple) and change[0] is self and change[1] == key
+
+    def _charge_get(self, key: bytes, value: bytes | None) -> bool:
+        """Charge a row if it is large. Return whether the read cache must keep it."""
+        if value is None or len(value) <= LARGE_ROW_BYTES or self._placed:
+            return False
+        return self.budget.get_large(self.prefix, key, len(value))
 
     def _find_below(self, key: bytes) -> bytes | None:
         """Look in memory for a row that has no recent change. UNKNOWN: only the store can tell."""
@@ -477,7 +570,24 @@ class Rows:
             key = next(changed, None)
 
 
-_FIRST: Final = itemgetter(0)
+def _charged_items(
+    items: Iterator[tuple[bytes, bytes]], budget: Budget, *, held: bool
+) -> Iterator[tuple[bytes, bytes]]:
+    for item in items:
+        if held:
+            budget.hold(len(item[0]) + len(item[1]))
+        else:
+            budget.touch(len(item[0]) + len(item[1]))
+        yield item
+
+
+def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: Budget, *, held: bool) -> Iterator[bytes]:
+    for key, _ in items:  # Only rows in memory come with their value, so it must not count.
+        if held:
+            budget.hold(len(key))
+        else:
+            budget.touch(len(key))
+        yield key
 
 
 def end_of(prefix: bytes) -> bytes:

@@ -9,7 +9,7 @@ They do not decide how a value is stored here. For that, each type has limits of
 
 from typing import Final
 
-from respraft.keyspace.rows import Journal
+from respraft.keyspace.rows import Journal, Tally
 
 DEFAULTS: Final = {
     "hash-max-listpack-entries": 512,
@@ -54,13 +54,15 @@ class Settings:
     zset_max_listpack_value: int
     """Length of the longest member."""
 
-    def __init__(self, stored: bytes, journal: Journal) -> None:
+    def __init__(self, stored: bytes, journal: Journal, tally: Tally) -> None:
         """Take the values of a state.
 
         Args:
             stored: What `encode` returned; b"" for a new state.
             journal: Gets each change that may have to be undone.
+            tally: Says whether the keyspace may change.
         """
+        self._tally = tally
         self._journal = journal
         changed = [line.split() for line in stored.decode("ascii").splitlines()]
         for name, value in (DEFAULTS | {name: int(value) for name, value in changed}).items():
@@ -72,6 +74,7 @@ class Settings:
 
     def change(self, name: str, value: int) -> None:
         """Give a setting another value, which has been checked."""
+        self._tally.check_writable()
         self._journal.append(_Changed(self, name, getattr(self, _attribute(name))))
         self.store(name, value)
 

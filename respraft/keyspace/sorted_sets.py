@@ -196,6 +196,7 @@ class SortedSet:
     def scores(self, members: list[bytes]) -> list[float | None]:
         """Return the score of each member; None if it is not there."""
         if self.collection:
+            self._database.budget.touch(sum(map(len, members)))
             found = self._members.get_many(all_placed(members))
             return [None if score is None else decode_score(score) for score in found]
         if len(members) == 1:
@@ -323,9 +324,8 @@ class SortedSet:
             return
         self.collection = self._database.create()
         self._open_rows()
-        members = [entry[SCORE_BYTES:] for entry in entries]
-        for member, entry in zip(all_placed(members), entries, strict=True):
-            self._members.put(member, entry[:SCORE_BYTES], new=True)
+        for entry in entries:
+            self._members.put(placed(entry[SCORE_BYTES:]), entry[:SCORE_BYTES], new=True)
             self._orders.put(entry, b"", new=True)
         self._ranks.create(entries)
         self._size = len(entries)

@@ -139,6 +139,7 @@ class Group:
         if consumer is None:
             stored = self._rows.get(_CONSUMERS + self._number + _number(number))
             assert stored is not None, "a consumer group has lost a consumer"
+            self._rows.budget.hold(len(stored))
             pending, seen_ms = _consumer.unpack_from(stored)
             consumer = Consumer(number, stored[_consumer.size :], seen_ms, pending)
             self._loaded[number] = consumer

@@ -152,13 +152,17 @@ class Stream:
     def entries(
         self, low: bytes = LOWEST_ID, high: bytes = HIGHEST_ID, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, list[bytes]]]:
-        """Yield id and words of the entries with low <= id <= high. The stream must not change meanwhile."""
+        """Yield id and words of the entries with low <= id <= high. The stream must not change meanwhile.
+
+        The caller charges those that it keeps.
+        """
         for node in self._nodes_backwards(low, high) if reverse else self._nodes_between(low, high):
             yield from nodes.entries(node, low, high, reverse=reverse)
 
     def runs(self) -> Iterator[tuple[bytes, list[bytes], list[tuple[bytes, list[bytes]]]]]:
         """Yield for each node: id and names of its first entry, which may be deleted, and its entries."""
         for node in self._nodes_between(LOWEST_ID, HIGHEST_ID):
+            self._database.budget.hold(len(node))
             found = nodes.entries(node, LOWEST_ID, HIGHEST_ID, reverse=False)
             yield nodes.first_id(node), nodes.names_of(node), list(found)
 
@@ -306,7 +310,7 @@ class Stream:
         """Yield the nodes that may have entries with low <= id <= high."""
         last = self._node
         if self._stored_nodes and not (last and nodes.first_id(last) <= low):
-            for _, node in self._rows().items(self._row_with(low), _behind(high)):
+            for _, node in self._rows().items(self._row_with(low), _behind(high), held=False):
                 yield node
         if last and nodes.first_id(last) <= high:
             yield last
@@ -319,7 +323,7 @@ class Stream:
             if nodes.first_id(last) <= low:
                 return
         if self._stored_nodes:
-            for key, node in self._rows().items(self._front, _behind(high), reverse=True):
+            for key, node in self._rows().items(self._front, _behind(high), reverse=True, held=False):
                 yield node
                 if key <= low:
                     return
@@ -351,6 +355,7 @@ class Stream:
             return self._node
         node = self._rows().get(self._front)
         assert node is not None, "a stream has lost its first row"
+        self._database.budget.touch_row(node)
         return node
 
     def _replace_node(self, node: bytes) -> None:
@@ -395,7 +400,7 @@ class Stream:
     def _reopen_last_row(self) -> None:
         """Move the last stored node back into the record if it belongs there."""
         if self._stored_nodes:
-            key, node = next(self._rows().items(self._front, reverse=True))
+            key, node = next(self._rows().items(self._front, reverse=True, held=False))
             if self._fits(node):
                 self._remove_row(key)
                 self._node = node

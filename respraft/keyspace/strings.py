@@ -55,7 +55,7 @@ def parts(database: Database, record: Record, start: int, end: int) -> Iterator[
         yield start, read(database, record, start, end)
         return
     low, high = _piece_key(start // PIECE_BYTES), _piece_key((end - 1) // PIECE_BYTES + 1)
-    for key, piece in database.rows(_number(record)).items(low, high):
+    for key, piece in database.rows(_number(record)).items(low, high, held=False):
         base = int.from_bytes(key, "big") * PIECE_BYTES
         first = max(start - base, 0)
         part = piece[first : end - base]

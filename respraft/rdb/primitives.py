@@ -36,9 +36,11 @@ class BadValue(Exception):
 class Reader:
     """Reads a value from its beginning. Every method raises BadValue where the bytes end too early."""
 
-    __slots__ = ("_at", "_data", "spend")
+    __slots__ = ("_at", "_data", "_spend_bytes", "spend")
 
-    def __init__(self, data: bytes, spend: Spend) -> None:
+    def __init__(self, data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> None:
+        """Begin to read. `spend_bytes` gets the length of each string before it is decompressed."""
+        self._spend_bytes = spend_bytes
         self._data = data
         self._at = 0
         self.spend = spend
@@ -94,6 +96,8 @@ class Reader:
         if length > VALUE_BYTES_MAX:
             raise BadValue("a string is too long")
         self.spend(length // DECOMPRESSED_BYTES)
+        if self._spend_bytes is not None:
+            self._spend_bytes(length)
         try:
             value: bytes | None = lzf.decompress(self.take(compressed), length)
         except ValueError:

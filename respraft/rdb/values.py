@@ -117,9 +117,9 @@ def encode_score(score: float) -> bytes:
     return struct.pack("<d", score)
 
 
-def decode_value(data: bytes, spend: Spend) -> Value | StreamValue:
-    """Return the value that fills all of the bytes. Raises BadValue, and what `spend` raises."""
-    reader = Reader(data, spend)
+def decode_value(data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> Value | StreamValue:
+    """Return the value that fills all of the bytes. Raises BadValue, and what the two functions raise."""
+    reader = Reader(data, spend, spend_bytes)
     form = reader.byte()
     value = decode_stream(reader, form) if form in (FORM, FORM_BEFORE_7) else _decode(reader, form)
     if reader.left:

@@ -190,6 +190,33 @@ def is_nil(reply: Reply) -> bool:
     return reply is None or isinstance(reply, NullArray)
 
 
+def size_of(reply: Reply) -> int:
+    """Return the bytes of all strings in a reply. A string that repeats is in memory once, and is sent each
+    time."""
+    if type(reply) is bytes:
+        return len(reply)
+    if type(reply) is int or reply is OK or reply is None:
+        return 0
+    if isinstance(reply, (list, tuple)):
+        return _size_of_all(reply)
+    if isinstance(reply, Encoded):
+        return max(len(reply.resp2), len(reply.resp3)) + len(reply.rest)
+    if isinstance(reply, (SetReply, Pairs, PairMap, FlatMap, Push, Several)):
+        return _size_of_all(reply.items)
+    if isinstance(reply, dict):
+        return _size_of_all(list(reply.items()))
+    if isinstance(reply, (SimpleString, ReplyError)):
+        return len(reply.text)
+    return len(reply.text) if isinstance(reply, (Verbatim, Decimal, BigNumber)) else 0
+
+
+def _size_of_all(replies: Sequence[Any]) -> int:
+    size = 0
+    for reply in replies:
+        size += len(reply) if type(reply) is bytes else size_of(reply)
+    return size
+
+
 def encode(reply: Reply, protocol: int) -> bytes:
     """Return the bytes of one reply. `protocol` is RESP2 or RESP3."""
     return encode_all((reply,), protocol)

@@ -21,6 +21,7 @@ from respraft.keyspace.record import (
     decode_record,
     encode_record,
 )
+from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -155,7 +156,7 @@ def test_keys_are_in_the_order_of_their_hash_whether_committed_or_not(
     context.clear(0)
     context.set_string(b"only", b"1")
     assert list(all_keys(context)) == [b"only"]
-    session.keyspace.undo()
+    undo(session.keyspace.journal)
     assert len(list(all_keys(context))) == len(names) // 2 - 1
 
 
@@ -273,7 +274,7 @@ def test_undo_takes_back_the_clearing_of_databases(session: Session, context: Co
     context.clear()
     context.set_string(b"committed", b"new")
     assert context.count() == 1
-    session.keyspace.undo()
+    undo(session.keyspace.journal)
     assert context.find(b"committed") == Record(STRING, NOON + 50, 1 << 20, b"", b"1")
     assert context.get_string(b"pending") == b"2"
     assert context.exists_in(0, b"committed")
@@ -353,7 +354,7 @@ def test_undo_takes_back_the_effects_of_a_command(session: Session, context: Con
     session.commit()
     context.delete(b"k")
     context.notify(GENERIC_EVENT, "del", b"k")
-    session.keyspace.undo()
+    undo(session.keyspace.journal)
     assert [effect.event for effect in context.effects.take()] == ["set"]
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from respraft.keyspace.executed import Executed
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.rows import undo
 from respraft.storage.state_memory import MemoryStateStore
 
 GENERATION_BYTES_MAX: Final = 3 * ROW_OVERHEAD_BYTES
@@ -26,7 +27,7 @@ class Requests:
         self.keyspace.begin()
         self.executed.add(client, sequence, reply, revision=sequence)
         if fails:
-            self.keyspace.undo()
+            undo(self.keyspace.journal)
         self.keyspace.journal.clear()
         self.keyspace.commit({})
 

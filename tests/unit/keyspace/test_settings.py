@@ -1,6 +1,7 @@
 """The replicated settings: they are kept with the state, and a failed command leaves them as they were."""
 
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.rows import Tally, undo
 from respraft.keyspace.settings import DEFAULTS, Settings
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -36,9 +37,9 @@ def test_undo_takes_changes_back() -> None:
     settings.change("set-max-intset-entries", 4)
     settings.change("set-max-intset-entries", 5)
     settings.change("hll-sparse-max-bytes", 6)
-    keyspace.undo()
+    undo(keyspace.journal)
     assert settings.values() == DEFAULTS | {"set-max-intset-entries": 3}
 
 
 def test_what_has_its_default_is_not_stored() -> None:
-    assert Settings(b"", []).encode() == b""
+    assert Settings(b"", [], Tally()).encode() == b""

@@ -1,0 +1,132 @@
+"""The bytes that one command may use in rows: those of collections and large strings, and keys in iterations.
+
+    held       read to be kept in memory: the elements of a range, the sources of a union
+    stored     written, so that they stay in memory until a flush
+    touched    copied or searched, also if they are dropped at once. This bounds the time
+
+`Rows` charges what is iterated and written, so commands need no line of their own. Who keeps the result of
+`Rows.get`, or multiplies elements, calls `hold`.
+
+A charge depends on the command and the data alone. It is the same whether a row is cached, flushed or not.
+Records are not charged here (`Context.spend_bytes`, `Keyspace.written_bytes`), so SETs that run together
+charge the same as single ones: nothing.
+"""
+
+from typing import Final, TypeAlias
+
+SMALL_ROW_BYTES: Final = 256
+"""A row that is no longer takes about as much memory as its bookkeeping, which the limits for work bound."""
+
+LARGE_ROW_BYTES: Final = 64 << 10
+"""A longer row takes longer to get than the limits for work allow for."""
+
+PINNED_BYTES_MAX: Final = 128 << 20
+"""Large rows that a command gets again for free, because the read cache keeps them until it ends. So 100,000
+GETBIT on one large string count its bytes once."""
+
+TOUCHED_PER_HELD: Final = 8
+"""A command may touch so many times the bytes that it may hold."""
+
+Charges: TypeAlias = tuple[int, int, int, int]
+"""What `Budget.mark` returns."""
+
+
+class OverBudget(Exception):
+    """The command needs more bytes than it may use. Command functions let it pass."""
+
+
+class Budget:
+    """See the module's docstring. Outside of a command there is no limit."""
+
+    __slots__ = ("_bytes_max", "_pinned", "_written", "held", "pinned_bytes", "stored", "touched")
+
+    def __init__(self) -> None:
+        self.held = 0
+        """Begins anew for each command of a transaction or a script, because the earlier ones have let go."""
+        self.stored = 0
+        self.touched = 0
+        self.pinned_bytes = 0
+        self._bytes_max = 0
+        self._pinned: dict[tuple[bytes, bytes], int] = {}  # Sizes by prefix and key.
+        self._written: dict[tuple[bytes, bytes, int], None] = {}  # Prefix, key and size class.
+
+    def begin(self, bytes_max: int) -> None:
+        """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
+        self._bytes_max = bytes_max
+        self.held = self.stored = self.touched = 0
+        if self._written:
+            self._written = {}
+
+    def end(self) -> None:
+        """Lift the limit. The charges stay as they are."""
+        self._bytes_max = 0
+
+    def unpin(self) -> None:
+        """Forget the large rows that earlier commands have got."""
+        self._pinned = {}
+        self.pinned_bytes = 0
+
+    @property
+    def used(self) -> int:
+        """Return what the command counts for in its log entry, or in its turn of reads."""
+        return self.stored + self.touched // TOUCHED_PER_HELD
+
+    def hold(self, size: int) -> None:
+        """Charge bytes that stay in memory until the command ends."""
+        self.held += size
+        if 0 < self._bytes_max < self.held:
+            raise OverBudget
+        self.touch(size)
+
+    def touch(self, size: int) -> None:
+        """Charge bytes that are copied or searched."""
+        self.touched += size
+        if 0 < self._bytes_max * TOUCHED_PER_HELD < self.touched:
+            raise OverBudget
+
+    def touch_row(self, row: bytes) -> None:
+        """Charge a row that `Rows.get` has returned, and that is copied or searched."""
+        if len(row) > LARGE_ROW_BYTES:
+            self.touch(len(row))
+
+    def get_large(self, prefix: bytes, key: bytes, size: int) -> bool:
+        """Charge getting a large row. Return whether the read cache must keep it."""
+        if (prefix, key) in self._pinned:
+            return True
+        self.touch(size)
+        if self.pinned_bytes + size > PINNED_BYTES_MAX:
+            return False
+        self._pinned[prefix, key] = size
+        self.pinned_bytes += size
+        return True
+
+    def write(self, prefix: bytes, key: bytes, size: int, *, new: bool) -> None:
+        """Charge writing a row of `size` bytes, its key included.
+
+        A row of medium size that is overwritten again and again counts once, and again whenever it has
+        doubled: the journal keeps few copies of it.
+        """
+        if not self._bytes_max:
+            return
+        if not new and size <= LARGE_ROW_BYTES:
+            if size <= SMALL_ROW_BYTES:
+                return
+            version = prefix, key, size.bit_length()
+            if version in self._written:
+                return
+            self._written[version] = None
+        self.stored += size
+        if self.stored > self._bytes_max:
+            raise OverBudget
+
+    def mark(self) -> Charges:
+        """Return the charges so far, for `rewind`."""
+        return self.stored, self.touched, len(self._pinned), len(self._written)
+
+    def rewind(self, mark: Charges) -> None:
+        """Take back the charges since a mark, because a part of the command runs again on this node."""
+        self.stored, self.touched, pinned, written = mark
+        while len(self._pinned) > pinned:
+            self.pinned_bytes -= self._pinned.popitem()[1]
+        while len(self._written) > written:
+            self._written.popitem()
