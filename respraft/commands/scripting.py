@@ -218,6 +218,7 @@ class Scripting:
             ctx.database,
             ctx.work_left,
             ctx.bytes_left,
+            ctx.budget.mark(),
             draws.getstate() if revision == ctx.revision != 0 else None,
         )
         interpreter.like_0_1_0 = ctx.level < WORK_LEVEL
@@ -325,10 +326,11 @@ class Scripting:
         That may happen on one node only. So this restores everything that can change the result.
         """
         ctx, keyspace = self._ctx, self._keyspace
-        length, keyspace.number, keyspace.written_bytes, database, *limits, draws = self._start
+        length, keyspace.number, keyspace.written_bytes, database, *limits, charges, draws = self._start
         undo(keyspace.journal, length)
         ctx.use(database)
         ctx.work_left, ctx.bytes_left = limits
+        ctx.budget.rewind(charges)
         self._begin_to_share()
         if draws is None:
             ctx.draws = 0, ctx.draws[1]

@@ -19,6 +19,7 @@ from respraft.rdb.dump import seal
 from respraft.rdb.values import encode_list, encode_text
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
+from respraft.scripts.interpreter import Limits
 from respraft.storage.state import RocksStateStore
 
 NOON = 1_700_000_000_000
@@ -365,3 +366,13 @@ def test_a_row_that_changes_often_is_undone_to_each_command(node):
     assert isinstance(replies[-2], ReplyError) and replies[-1] == b"9"
     assert is_too_big(node.transaction(*rounds, "RPOP list 200"))
     assert node.run("GETRANGE text 4090 4090") == b"9"
+
+
+def test_a_script_that_runs_again_on_one_node_is_charged_once(node, store):
+    again = Node(store)
+    again.machine._execution.scripting.limits = Limits(first_try_bytes=2 << 20)
+    script = b"redis.call('COPY', 'one_list', 'new') redis.call('SETBIT', 'wide', 32767, 1)"
+    script += b" return redis.call('HSTRLEN', 'hash', 'f1') + #string.rep('x', 3000000)"
+    for each in (node, again):
+        assert each.apply([[b"EVAL", script, b"0"]]) == [BIG + 3_000_000]
+    assert node.machine._keyspace.budget.mark() == again.machine._keyspace.budget.mark()
