@@ -38,6 +38,7 @@ MODULES: Final = (
     "respraft/commands/table.py",
     "respraft/commands/users.py",
     "respraft/commands/waits.py",
+    "respraft/keyspace/budget.py",
     "respraft/keyspace/changes.py",
     "respraft/keyspace/chunks.py",
     "respraft/keyspace/counts.py",
