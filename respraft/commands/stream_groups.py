@@ -215,6 +215,9 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
         spend_more(ctx, PENDING_ELEMENTS)
         words = stream.get(pending.id)
         if words is None or _is_idle(ctx, pending, idle_ms_min):
+            if words is not None and only_ids:
+                words = []
+            ctx.budget.hold(sum(map(len, words or ())))
             found.append((pending, words))
     claim = _Claim(ctx.now_ms, None, forces=False, only_ids=only_ids, last_id=LOWEST_ID)
     claimed: list[Any] = []

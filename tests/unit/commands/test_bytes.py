@@ -177,6 +177,8 @@ CASES = [
     "XREADGROUP GROUP g c STREAMS stream 0",
     f"XCLAIM stream g d 0 {IDS}",
     f"XCLAIM stream g d 0 {IDS} JUSTID",
+    "XAUTOCLAIM stream g d 0 0 COUNT 200",
+    "XAUTOCLAIM stream g d 0 0 COUNT 200 JUSTID",
     f"XDEL stream {IDS}",
     "XTRIM stream MAXLEN 0",
     "XINFO GROUPS groups",
