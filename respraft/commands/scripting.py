@@ -29,6 +29,9 @@ from respraft.scripts.interpreter import (
 )
 from respraft.scripts.strings import TOO_MANY_UNITS
 
+SCRIPTS_LEVEL: Final = 3
+"""The feature level from which scripts can go through tables that have tables as keys."""
+
 READERS_MAX: Final = 10_000
 """Scripts that `Scripting.has_read` remembers."""
 
@@ -222,6 +225,7 @@ class Scripting:
             draws.getstate() if revision == ctx.revision != 0 else None,
         )
         interpreter.like_0_1_0 = ctx.level < WORK_LEVEL
+        interpreter.like_0_2_0 = ctx.level < SCRIPTS_LEVEL
         self._begin_to_share()
         self._checked = self._finder.short or ctx.user is not None or self.show is not None
         self._read_only = read_only

@@ -8,6 +8,8 @@ A tail call removes its caller from the stack. Errors then lack the line of the 
 problem, because its functions are C functions, which never replace their caller. Therefore tail calls of
 library functions become plain calls.
 
+With stand-ins (`sandbox/stand_ins.lua`), the function also sees each `t[k]`, and each store.
+
 The format is that of `string.dump` in Lua 5.1 (ldump.c, lopcodes.h). Lua checks the result when it loads it.
 """
 
@@ -30,9 +32,11 @@ _double: Final = Struct("=d")
 _MOVE, _GETUPVAL, _GETGLOBAL, _GETTABLE, _SELF = 0, 4, 5, 6, 11
 _LOADK, _LOADBOOL, _LOADNIL, _SETTABLE, _CONCAT, _JMP, _LT, _LE = 1, 2, 3, 9, 21, 22, 24, 25
 _CALL, _TAILCALL, _FORLOOP, _FORPREP, _SETLIST, _CLOSURE, _VARARG = 28, 29, 31, 32, 34, 36, 37
+_TEST: Final = 26
 _NUMBER: Final = -1
 _JUMPS: Final = frozenset({_JMP, _FORLOOP, _FORPREP})
 _CHARGED: Final = frozenset({_SETTABLE, _CONCAT, _LT, _LE, _VARARG})
+_CHARGED_WITH_STAND_INS: Final = _CHARGED | {_GETTABLE}
 _LIBRARY: Final = frozenset({_GETGLOBAL, _GETTABLE, _SELF})
 """What puts a library function into a register. Functions of the script itself are mostly local."""
 _LOADS: Final = _LIBRARY | {_MOVE, _GETUPVAL, _CLOSURE, _CALL}
@@ -78,7 +82,7 @@ class _Function:
     """Whether it needs the function that charges."""
 
 
-def limit_instructions(chunk: bytes) -> bytes:
+def limit_instructions(chunk: bytes, *, stand_ins: bool = False) -> bytes:
     """Change a compiled script. Its main function has one upvalue then: the function that charges.
 
     The function is called with one string that was made, or with two values that will be compared. With true
@@ -88,7 +92,7 @@ def limit_instructions(chunk: bytes) -> bytes:
         TooComplex: a function of the script is too large to be changed.
     """
     main, _ = _parse(chunk, _HEADER_BYTES)
-    _change(main, is_main=True)
+    _change(main, is_main=True, stand_ins=stand_ins)
     if not main.charges:
         _add_upvalue(main)
     return chunk[:_HEADER_BYTES] + _encode(main)
@@ -109,9 +113,9 @@ def _strip(function: _Function) -> None:
         _strip(inner)
 
 
-def _change(function: _Function, *, is_main: bool) -> None:
+def _change(function: _Function, *, is_main: bool, stand_ins: bool) -> None:
     for inner in function.functions:
-        _change(inner, is_main=False)
+        _change(inner, is_main=False, stand_ins=stand_ins)
     code = function.code
     operations = _operations(code)
     if operations.count(_LOADNIL) > _NILS_MAX:
@@ -122,11 +126,12 @@ def _change(function: _Function, *, is_main: bool) -> None:
         for place, operation in enumerate(operations):
             if operation == _TAILCALL and (is_main or _calls_library(code, place)):
                 code[place] += _CALL - _TAILCALL
-    function.charges = not _CHARGED.isdisjoint(operations) or any(
+    charged = _CHARGED_WITH_STAND_INS if stand_ins else _CHARGED
+    function.charges = not charged.isdisjoint(operations) or any(
         inner.charges for inner in function.functions
     )
     if function.charges:
-        _insert_charges(function, operations)
+        _insert_charges(function, operations, stand_ins=stand_ins)
 
 
 def _operations(code: list[int]) -> list[int]:
@@ -152,7 +157,7 @@ def _calls_library(code: list[int], place: int) -> bool:
     return False
 
 
-def _insert_charges(function: _Function, operations: list[int]) -> None:
+def _insert_charges(function: _Function, operations: list[int], *, stand_ins: bool) -> None:
     """Insert calls, and correct the jumps over them."""
     upvalue, _, _, register = function.sizes
     if upvalue >= _UPVALUES_MAX or register + _ADDED_REGISTERS > _REGISTERS_MAX:
@@ -174,6 +179,8 @@ def _insert_charges(function: _Function, operations: list[int]) -> None:
         elif operation == _CLOSURE:
             inner = function.functions[instruction >> 14]
             upvalues_end = place + 1 + inner.sizes[0] - inner.charges
+        elif stand_ins and operation in (_GETTABLE, _SETTABLE):
+            *before, instruction = _use_stand_in(instruction, register, upvalue)  # noqa: PLW2901
         elif operation in _CHARGED:
             before, after = _charge(code, place, register, upvalue, function.odd)
         if upvalues_end and place == upvalues_end - 1:
@@ -188,12 +195,28 @@ def _insert_charges(function: _Function, operations: list[int]) -> None:
         if operation in _JUMPS:
             _correct_jump(code[place], place, starts, changed)
     function.code, function.lines = changed, changed_lines
+    if stand_ins:  # Otherwise the names in errors stay as release 0.2.0 has them.
+        function.variables = _move_variables(function.variables, [*starts, len(changed)])
+
+
+def _move_variables(variables: bytes, starts: list[int]) -> bytes:
+    """Correct where the local variables begin and end. Lua takes their names from there."""
+    moved = bytearray(variables)
+    at = _INT.size
+    while at < len(variables):
+        at = _behind_string(variables, at)
+        for _ in range(2):
+            _INT.pack_into(moved, at, starts[_INT.unpack_from(variables, at)[0]])
+            at += _INT.size
+    return bytes(moved)
 
 
 def _correct_jump(instruction: int, place: int, starts: list[int], changed: list[int]) -> None:
     aim = place + 1 + (instruction >> 14) - _JUMP_ZERO
     # A jump has no instructions inserted around it.
     distance = starts[aim] - starts[place] - 1
+    if abs(distance) > _JUMP_ZERO:
+        raise TooComplex
     changed[starts[place]] = instruction & (1 << 14) - 1 | distance + _JUMP_ZERO << 14
 
 
@@ -202,12 +225,7 @@ def _charge(
 ) -> tuple[list[int], list[int]]:
     """Return the instructions to insert before and behind one."""
     instruction = code[place]
-    operation, a, c, b = (
-        instruction & 63,
-        instruction >> 6 & 255,
-        instruction >> 14 & 511,
-        instruction >> 23,
-    )
+    operation, a, b, c = _decode_abc(instruction)
     function = _encode_abc(_GETUPVAL, register, upvalue)
     if operation == _CONCAT:
         # The result is charged for: one string is not larger than the memory limit.
@@ -227,19 +245,40 @@ def _charge(
     if operation == _SETTABLE:
         if b >= _CONSTANT and b - _CONSTANT not in odd:
             return [], []
-        operands = [_load(register + place + 1, operand) for place, operand in enumerate((a, b, c))]
-        marker = _encode_abc(_LOADBOOL, register + 4, 1)
-        return [function, *operands, marker, _encode_abc(_CALL, register, 5, 1)], []
+        return _call_with(function, register, (a, b, c), results=0), []
     if b >= _CONSTANT or c >= _CONSTANT:
         return [], []  # A comparison ends with the shorter string, and a constant has been paid for.
     operands = [_encode_abc(_MOVE, register + 1, b), _encode_abc(_MOVE, register + 2, c)]
     return [function, *operands, _encode_abc(_CALL, register, 3, 1)], []
 
 
+def _use_stand_in(instruction: int, register: int, upvalue: int) -> list[int]:
+    """Return what replaces an instruction that reads or writes a table. The last one does the access."""
+    operation, a, b, c = _decode_abc(instruction)
+    function = _encode_abc(_GETUPVAL, register, upvalue)
+    if operation == _SETTABLE:
+        skip_if_done = [_encode_abc(_TEST, register, 0, 1), _JMP | _JUMP_ZERO + 1 << 14]
+        return [*_call_with(function, register, (a, b, c), results=1), *skip_if_done, instruction]
+    if c >= _CONSTANT:
+        return [instruction]
+    return [*_call_with(function, register, (b, c), results=1), _encode_abc(_GETTABLE, a, b, register)]
+
+
+def _call_with(function: int, register: int, operands: tuple[int, ...], *, results: int) -> list[int]:
+    """Return a call with some operands, and true behind them."""
+    loads = [_load(register + place, operand) for place, operand in enumerate(operands, 1)]
+    marker = _encode_abc(_LOADBOOL, register + len(operands) + 1, 1)
+    return [function, *loads, marker, _encode_abc(_CALL, register, len(operands) + 2, results + 1)]
+
+
 def _load(register: int, operand: int) -> int:
     if operand < _CONSTANT:
         return _encode_abc(_MOVE, register, operand)
     return _LOADK | register << 6 | operand - _CONSTANT << 14
+
+
+def _decode_abc(instruction: int) -> tuple[int, int, int, int]:
+    return instruction & 63, instruction >> 6 & 255, instruction >> 23, instruction >> 14 & 511
 
 
 def _encode_abc(operation: int, a: int, b: int, c: int = 0) -> int:

@@ -8,10 +8,13 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.scripts.shebang import body_of, script_flags
 from respraft.scripts.state import (
+    ADDRESSES,
     CALL_UNITS,
     EARNING_CALLS_MAX,
     LIST_AT,
+    PLAIN_KEYS,
     SIMPLE,
+    STAND_INS,
     Host,
     OutOfMemory,
     OutOfMemoryLate,
@@ -70,13 +73,15 @@ class Limits:
 DEFAULT_LIMITS: Final = Limits()
 
 
+class NeedsSeed(Exception):
+    """A run with NO_SEED has called math.random."""
+
+
 @dataclass(frozen=True, slots=True)
 class Script:
-    """A compiled script."""
+    """A script without mistakes."""
 
     text: bytes
-    compiled: Any
-    """A function of Lua."""
     read_only: bool
     """It says of itself that it does not write."""
 
@@ -92,32 +97,29 @@ class Interpreter:
         no script if it is negative."""
         self.like_0_1_0 = False
         """Nodes with release 0.1.0 may run the same scripts. They must end the same way on all nodes."""
-        self._scripts: dict[bytes, Script] = {}
-        self._libraries: dict[bytes, Any] = {}
-        self._state = State(self._limits.first_try_bytes)
-        self._fresh: State | None = None
-        """The new state that runs a script again, because it needs more memory."""
-        self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
+        self.like_0_2_0 = False
+        """The same for release 0.2.0 or an earlier one."""
+        self._plain = self._running = _Runner(limits, PLAIN_KEYS)
+        self._runners = {PLAIN_KEYS: self._plain}
 
     @property
     def memory_bytes(self) -> int:
         """Return how much memory Lua uses."""
-        return self._state.used()
+        return sum([runner.state.used() for runner in self._runners.values()])
 
     def compile(self, text: bytes) -> Script:
-        """Return a compiled script. Use it at once: the next `compile` may end its Lua state.
+        """Compile a script, and keep it for some time.
 
         Raises:
             ReplyError: the script has a mistake.
         """
-        script = self._scripts.get(text)
+        script = self._plain.scripts.get(text)
         if script is None:
             flags = script_flags(text)
-            compiled = self._compile(body_of(text), library=False)
+            compiled = self._plain.compiled(text, library=False)
             if isinstance(compiled, bytes):
-                raise to_error(b"ERR Error compiling script (new function): " + compiled)
-            read_only = flags is not None and "no-writes" in flags
-            script = self._scripts[text] = Script(text, compiled, read_only)
+                raise _not_compiled(compiled)
+            script = self._plain.scripts[text] = Script(text, flags is not None and "no-writes" in flags)
         return script
 
     def run(self, script: Script, words: list[bytes], keys: int, host: Host, seed: int) -> Reply:
@@ -132,8 +134,11 @@ class Interpreter:
 
         Raises:
             ReplyError: the script has reached a limit. What it has changed must be undone.
+            NeedsSeed: see there.
         """
-        result = self._execute(script.compiled, None, script.text, words, keys, host, seed)
+        result = self._execute(None, script.text, words, keys, host, seed)
+        if isinstance(result, bytes):
+            raise _not_compiled(result)
         if len(result) == SIMPLE:
             return self.reply_of(result, b"")
         return self.reply_of(result, sha1(script.text, usedforsecurity=False).hexdigest().encode())
@@ -154,10 +159,7 @@ class Interpreter:
         Returns:
             A result of `State.run`, or the text of the mistake if the code cannot be compiled.
         """
-        compiled = self._libraries.get(code) or self._compile_library(code)
-        if isinstance(compiled, bytes):
-            return compiled
-        return self._execute(compiled, called or False, code, words, keys, host, seed)
+        return self._execute(called or False, code, words, keys, host, seed)
 
     def reply_of(self, result: tuple[Any, ...], title: bytes) -> Reply:
         """Return the reply for a result of `State.run`. `title` names the script or function in errors."""
@@ -172,7 +174,7 @@ class Interpreter:
 
     def take_work(self, units: int) -> None:
         """Count the work of a command as work of the script. `Host.call` may use this."""
-        (self._fresh or self._state).take_work(units)
+        self._running.take_work(units)
 
     @property
     def _most_work(self) -> int:
@@ -180,90 +182,191 @@ class Interpreter:
         return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * CALL_UNITS)
 
     def _execute(
+        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+    ) -> tuple[Any, ...] | bytes:
+        """Run something, and count its work. Return a result of `State.run`, or the mistake in the code."""
+        try:
+            self._running = self._plain
+            result = self._plain.run(self, called, text, words, keys, host, seed)
+            if len(result) > SIMPLE and _reason(result) == b"keys":
+                result = self._execute_with_object_keys(called, text, words, keys, host, seed)
+        except OutOfMemory as error:
+            self.work_left -= self._most_work  # It took as long as much work does.
+            raise (too_much_work() if isinstance(error, _TooMuchFor010) else too_much_memory()) from None
+        if isinstance(result, bytes):
+            return result
+        if len(result) > SIMPLE:
+            if _reason(result) == b"seed":
+                raise NeedsSeed
+            if _reason(result) == b"work":
+                self.work_left -= self._most_work
+                raise too_much_work()
+        self.work_left -= RUN_UNITS + int(result[0])
+        return result
+
+    def _execute_with_object_keys(
+        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+    ) -> tuple[Any, ...] | bytes:
+        """Begin a run again that has used a table or a function as a key.
+
+        Earlier releases have no stand-ins, and count other instructions. So a run that is the same on all of
+        their nodes is repeated in their way.
+        """
+        host.undo()
+        result = self._use(STAND_INS).run(self, called, text, words, keys, host, seed)
+        if self.like_0_2_0 and not self._running.needs_stand_ins and _reason(result) in (None, False):
+            host.undo()
+            return self._use(ADDRESSES).run(self, called, text, words, keys, host, seed)
+        return result
+
+    def _use(self, keys: bytes) -> "_Runner":
+        if keys not in self._runners:
+            self._runners[keys] = _Runner(self._limits, keys)
+        self._running = self._runners[keys]
+        return self._running
+
+
+def _reason(result: tuple[Any, ...] | bytes) -> Any:
+    """Return why a run was stopped: bytes, or False for an error of the script, or None without an error."""
+    return result[-1] if isinstance(result, tuple) and len(result) > SIMPLE and result[1] is False else None
+
+
+def _not_compiled(mistake: bytes) -> ReplyError:
+    return to_error(b"ERR Error compiling script (new function): " + mistake)
+
+
+class _TooMuchFor010(OutOfMemory):
+    """Release 0.1.0 gives up this run without trying the full limit, and says that it did too much work."""
+
+
+class _Runner:
+    """A Lua state that is used again and again, with the results of a new one."""
+
+    def __init__(self, limits: Limits, keys: bytes) -> None:
+        """`keys` is as for `State`."""
+        self._limits, self._keys = limits, keys
+        self.scripts: dict[bytes, Script] = {}
+        self._compiled: tuple[dict[bytes, Any], dict[bytes, Any]] = {}, {}
+        """Scripts and libraries, by their texts."""
+        self.state = State(limits.first_try_bytes, keys)
+        self._fresh: State | None = None
+        """The new state that runs a script again, because it needs more memory."""
+        self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
+        self.needs_stand_ins = False
+        """See `State.needs_stand_ins`."""
+
+    def take_work(self, units: int) -> None:
+        """See `State.take_work`."""
+        (self._fresh or self.state).take_work(units)
+
+    def compiled(self, text: bytes, *, library: bool) -> Any:
+        """Return a Lua function, or the text of the mistake. The next call may end its Lua state."""
+        compiled = self._compiled[library].get(text)
+        if compiled is None:
+            compiled = self._compile(body_of(text), library=library)
+            if isinstance(compiled, bytes):
+                self._tidy()
+            else:
+                self._compiled[library][text] = compiled
+        return compiled
+
+    def run(
         self,
-        compiled: Any,
+        owner: Interpreter,
         called: bytes | bool | None,
         text: bytes,
         words: list[bytes],
         keys: int,
         host: Host,
         seed: int,
-    ) -> tuple[Any, ...]:
-        """Run something, in the used Lua state if that has enough memory."""
-        state = self._state
-        state.be_like_0_1_0(self.like_0_1_0)
-        try:
-            result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
-        except OutOfMemory as error:
-            self._renew()
-            if self.like_0_1_0 and isinstance(error, OutOfMemoryLate):
-                self.work_left -= self._most_work
-                raise too_much_work() from None
-            result = self._execute_anew(called, body_of(text), words, keys, host, seed)
-        if len(result) > SIMPLE and result[1] is False and result[-1] == b"work":
-            self.work_left -= self._most_work
-            raise too_much_work()
-        self.work_left -= RUN_UNITS + int(result[0])
-        if self._state.used() > self._clean_at:
-            self._clean()
-        return result
+    ) -> tuple[Any, ...] | bytes:
+        """Return a result of `State.run`, or the mistake in the code.
 
-    def _execute_anew(
+        Raises:
+            OutOfMemory: even a new state with the full limit has not enough.
+        """
+        # Release 0.1.0 ends some runs at the first limit. Only a new state reaches that on all nodes alike.
+        for is_new in _TWO_TRIES if owner.like_0_1_0 else _ONE_TRY:
+            compiled = self.compiled(text, library=called is not None)
+            if isinstance(compiled, bytes):
+                return compiled
+            try:
+                return self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
+            except OutOfMemory as error:
+                self._renew()
+                if is_new and isinstance(error, OutOfMemoryLate):
+                    raise _TooMuchFor010 from None
+                host.undo()
+            finally:
+                self._tidy()
+        state = self._fresh = State(self._limits.memory_bytes, self._keys)
+        try:
+            compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)
+            return self._run_in(state, owner, compiled, called, words, keys, host, seed)
+        finally:
+            self._fresh = None
+            state.close()
+
+    def _run_in(
         self,
+        state: State,
+        owner: Interpreter,
+        compiled: Any,
         called: bytes | bool | None,
-        code: bytes,
         words: list[bytes],
         keys: int,
         host: Host,
         seed: int,
     ) -> tuple[Any, ...]:
-        """Take back what was done, and return the result in a new state."""
-        host.undo()
-        state = self._fresh = State(self._limits.memory_bytes)
-        state.be_like_0_1_0(self.like_0_1_0)
-        try:
-            compiled = state.compile(code, _NAMES[called is not None], library=called is not None)
-            return state.run(compiled, called, words, keys, host, self._limits.work, seed)
-        except OutOfMemory:
-            self.work_left -= self._most_work  # It took as long as much work does.
-            raise too_much_memory() from None
-        finally:
-            self._fresh = None
-            state.close()
-
-    def _compile_library(self, code: bytes) -> Any:
-        compiled = self._compile(body_of(code), library=True)
-        if not isinstance(compiled, bytes):
-            self._libraries[code] = compiled
-        return compiled
+        state.be_like_0_1_0(owner.like_0_1_0)
+        state.be_like_0_2_0(owner.like_0_2_0)
+        result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
+        if self._keys == STAND_INS:
+            self.needs_stand_ins = state.needs_stand_ins()
+        return result
 
     def _compile(self, code: bytes, *, library: bool) -> Any:
         if len(code) > CODE_BYTES_MAX:
             return b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
-        if len(self._scripts) + len(self._libraries) >= COMPILED_MAX:
+        if len(self._compiled[0]) + len(self._compiled[1]) >= COMPILED_MAX:
             self._renew()
-        try:
-            return self._state.compile(code, _NAMES[library], library=library)
-        except OutOfMemory:
+        for is_new in _TWO_TRIES:
+            try:
+                compiled = self.state.compile(code, _NAMES[library], library=library)
+            except OutOfMemory:
+                pass
+            except BaseException:
+                self._renew()
+                raise
+            else:
+                # Near the limit, a new state decides. It may need more for a moment.
+                if is_new or 2 * self.state.used() < self._limits.first_try_bytes:
+                    return compiled
             self._renew()
-        try:
-            return self._state.compile(code, _NAMES[library], library=library)
-        except OutOfMemory:
-            self._renew()
-            return b"not enough memory"
+        return b"not enough memory"
 
-    def _clean(self) -> None:
-        if self._state.collect() > KEPT_BYTES_MAX:
+    def _tidy(self) -> None:
+        """Prepare the state for the next run, however the last one has ended."""
+        state = self.state
+        used = state.used_before = state.used()
+        if state.has_overflowed:
             self._renew()
-        self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
+        elif used > self._clean_at:
+            if state.collect() > KEPT_BYTES_MAX:
+                self._renew()
+            self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
     def _renew(self) -> None:
         """Take a new Lua state."""
-        self._scripts, self._libraries = {}, {}
-        self._state.close()
-        self._state = State(self._limits.first_try_bytes)
-        self._clean_at = self._state.used() + GARBAGE_BYTES_MAX
+        self.scripts, self._compiled = {}, ({}, {})
+        self.state.close()
+        self.state = State(self._limits.first_try_bytes, self._keys)
+        self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
+
+_ONE_TRY: Final = (False,)
+_TWO_TRIES: Final = (False, True)
+"""For each try, whether its state is sure to be new."""
 
 _NAMES: Final = (b"@user_script", b"@user_function")
 """How errors name the code of scripts, and that of libraries."""

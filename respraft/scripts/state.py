@@ -3,10 +3,12 @@
 Python calls Lua to run a script, and Lua calls Python to execute commands. Only strings, numbers, booleans
 and tables that Lua owns cross the border. A script that got hold of a Python object could reach everything.
 
-Lua must not run out of memory while a function of Python is on its stack. Lua would leave it with a long
-jump, and the process would hang. So each value is measured before Lua gets it.
+No allocation may fail below a frame of Python. Lua would leave the frame with a long jump, and the process
+would hang or end. So the memory limit holds only while Lua code runs. Each value is measured before Lua gets
+it, made while the limit is lifted, and checked afterwards.
 """
 
+from collections.abc import Callable
 from functools import cache
 from hashlib import sha1
 from pathlib import Path
@@ -27,6 +29,7 @@ FILES: Final = (
     "native",
     "limits",
     "base",
+    "stand_ins",
     "random",
     "strings",
     "patterns",
@@ -37,6 +40,24 @@ FILES: Final = (
     "run",
 )
 """In the order in which they need each other."""
+
+PLAIN_KEYS: Final = b"plain"
+"""A state in which a run stops with the reason "keys" at a key that is neither a string nor a number."""
+
+STAND_INS: Final = b"stand-ins"
+"""A state in which strings stand in for tables and functions as keys (`sandbox/stand_ins.lua`)."""
+
+ADDRESSES: Final = b"addresses"
+"""A state that hashes such keys by their addresses, as releases 0.1.0 and 0.2.0 do."""
+
+NO_SEED: Final = -1
+"""A run with this seed stops with the reason "seed" when it needs a random number."""
+
+SANDBOX_BYTES: Final = 319_499
+"""What the sandbox takes from the memory limit. A constant, so that all releases have the same limit."""
+
+OVERFLOW_BYTES_MIN: Final = 100 << 10
+"""A run that overflows the stack leaves at least so much more memory in use."""
 
 CHUNK_NAME: Final = b"@respraft/sandbox.lua"
 """The Lua code of the sandbox has this name. Errors never show it."""
@@ -55,7 +76,7 @@ EARNING_CALLS_MAX: Final = 16_000
 """Maximum number of calls that raise the limit."""
 
 ROOM_BYTES: Final = 64 << 10
-"""Lua keeps this much memory free while Python gives it a value."""
+"""A reply must leave this much memory free."""
 
 WORDS_AT_ONCE_MAX: Final = 200
 """More words come to Lua as tables, because its stack is limited."""
@@ -105,13 +126,20 @@ class OutOfMemoryLate(OutOfMemory):
 class State:
     """A Lua state that runs scripts, one after the other. `close` it at the end."""
 
-    def __init__(self, bytes_max: int) -> None:
+    def __init__(self, bytes_max: int, keys: bytes = PLAIN_KEYS) -> None:
         """Make a new state.
 
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
+            keys: PLAIN_KEYS, STAND_INS or ADDRESSES.
         """
-        self._like_0_1_0 = False
+        self.has_overflowed = False
+        """A stack has overflowed. Lua then allows deeper calls than a new state, so this one must go."""
+        self._keys = keys
+        self._lacks_memory = False
+        self.used_before = 0
+        """Bytes in use behind the last run or collection."""
+        self._like_0_1_0 = self._like_0_2_0 = False
         self._host: Host | None = None
         self._failure: BaseException | None = None
         """What the host raised."""
@@ -130,25 +158,29 @@ class State:
             max_memory=0,
         )
         self._memory_used: Any = self._runtime.get_memory_used
+        self._set_limit: Any = self._runtime.set_max_memory
+        self._last_string: Any = self._runtime.table(b"")
         self._core: Any = self._install()
         self._run: Any = self._core[b"run"]
         self._end_run: Any = self._core[b"end_run"]
-        self.collect()
-        self._runtime.set_max_memory(bytes_max)
-        self._bytes_max: int = self._runtime.get_max_memory(total=True) - ROOM_BYTES
+        self._limit: int = self.collect() - SANDBOX_BYTES + bytes_max
 
     def _install(self) -> Any:
         runtime = self._runtime
         host = {
             b"call": self._call,
-            b"is_allowed": self._is_allowed,
-            b"log": self._log,
-            b"setresp": self._set_protocol,
-            b"sha1hex": _sha1_hex,
-            b"collect": self._collect_parts,
-            b"limit_instructions": self._limit_instructions,
-            b"weigh_strings": self._weigh_strings,
-            b"bound_pattern": bound,
+            b"is_allowed": self._guarded(self._is_allowed, False),
+            b"log": self._guarded(self._log, None),
+            b"setresp": self._guarded(self._set_protocol, None),
+            b"sha1hex": self._guarded(self._sha1_hex, b""),
+            b"collect": self._guarded(self._collect_parts, None),
+            b"limit_instructions": self._guarded(self._limit_instructions, (b"host", b"stop")),
+            b"weigh_strings": self._guarded(self._weigh_strings, (0, 1)),
+            b"bound_pattern": self._guarded(bound, (0, 0)),
+            b"has_room": self._guarded(self._has_room, False),
+            b"note_overflow": self._note_overflow,
+            b"limit_memory": self._limit_memory,
+            b"lift_limit": self._lift_limit,
         }
         core = runtime.table_from(
             {
@@ -157,25 +189,38 @@ class State:
                 b"call_units": CALL_UNITS,
                 b"earning_calls_max": EARNING_CALLS_MAX,
                 b"source": CHUNK_NAME,
+                b"keys": self._keys,
+                b"like_0_2_0": False,
                 b"host": runtime.table_from(host),
             }
         )
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":
-                core[b"libraries"] = install(runtime, core[b"charge"], core[b"made"])
-            load(_compiled_files()[name])(core)
+                core[b"libraries"] = install(runtime, core[b"charge"], core[b"made"], core[b"object_keys"])
+            if name != "stand_ins" or self._keys == STAND_INS:
+                load(_compiled_files()[name])(core)
         return core
 
     def close(self) -> None:
         """Free the memory. Python would do it late: the state and its functions refer to each other."""
-        self._runtime = self._core = self._run = self._end_run = self._memory_used = None
+        self._runtime = self._core = self._run = self._end_run = None
+        self._memory_used = self._set_limit = self._last_string = None
+
+    def needs_stand_ins(self) -> bool:
+        """Tell whether the last run with STAND_INS could differ between nodes without them."""
+        return bool(self._core[b"needs_stand_ins"]())
 
     def be_like_0_1_0(self, is_like: bool) -> None:
         """Choose whether the next runs have the limit of release 0.1.0, which calls do not raise."""
         if is_like != self._like_0_1_0:
             self._like_0_1_0 = is_like
             self._core[b"be_like_0_1_0"](is_like)
+
+    def be_like_0_2_0(self, is_like: bool) -> None:
+        """Choose whether the next runs end as in release 0.2.0 or an earlier one."""
+        if is_like != self._like_0_2_0:
+            self._like_0_2_0 = self._core[b"like_0_2_0"] = is_like
 
     def compile(self, source: bytes, name: bytes, *, library: bool = False) -> Any:
         """Return a Lua function, or the text of the mistake.
@@ -190,15 +235,17 @@ class State:
         """
         environment = self._core[b"library_environment"] if library else None
         try:
-            compiled = self._core[b"compile"](source, name, environment)
+            return self._core[b"compile_for_host"](source, name, environment)
         except (MemoryError, lua51.LuaError):
-            raise OutOfMemory from None
-        return compiled[1] if type(compiled) is tuple else compiled
+            raise self._failure or OutOfMemory from None
+        finally:
+            self._lift_limit()
 
     def collect(self) -> int:
         """Free what no script needs any more. Return the bytes in use."""
         self._core[b"collect"]()
-        return self.used()
+        self.used_before = self.used()
+        return self.used_before
 
     def used(self) -> int:
         """Return the bytes in use."""
@@ -237,9 +284,10 @@ class State:
         for word in words:
             size += len(word)
         if size > SMALL_BYTES:
-            if not self._fits(size):
+            if not self._fits(size + ROOM_BYTES):
                 raise OutOfMemory
             work -= self._weigh_words(words)
+        result: tuple[Any, ...]
         try:
             if work < 0:
                 raise lua51.LuaError
@@ -251,14 +299,22 @@ class State:
         except MemoryError:
             raise OutOfMemory from None
         except lua51.LuaError:
-            # The limit was reached before the script, or again while the sandbox described the error.
-            _, reason = self._end_run()
-            if reason == b"memory":
-                raise OutOfMemoryLate from None
-            result = (work, False, b"", None, None, b"work")
+            result = self._end_late(work)
+        finally:
+            self._set_limit(0)
         if self._strings.used:
             self._strings.clear()
-        return result if len(result) == SIMPLE and self._failure is None else self._end(result)
+        if len(result) == SIMPLE and self._failure is None and not self._parts and not self._lacks_memory:
+            return result
+        return self._end(result)
+
+    def _end_late(self, work: int) -> tuple[Any, ...]:
+        """End a run that was stopped before the script, or again while the sandbox described the error."""
+        self._lift_limit()
+        _, reason = self._end_run()
+        if reason == b"memory":
+            raise OutOfMemoryLate from None
+        return work, False, b"", None, None, reason or b"work"
 
     def take_work(self, units: int) -> None:
         """Count the work of a command, which the present run has called, as work of the run."""
@@ -273,20 +329,42 @@ class State:
     def _end(self, result: tuple[Any, ...]) -> tuple[Any, ...]:
         """Look at a result that is a table or an error."""
         parts = self._take_parts()
-        if self._failure is not None:
-            failure, self._failure = self._failure, None
-            raise failure
-        if result[1] is True:
-            return (*result[:LIST_AT], *parts, *result[LIST_AT:]) if parts else result
-        if result[-1] == b"memory":
+        failure, self._failure = self._failure, None
+        is_stopped = len(result) > SIMPLE and result[1] is False and bool(result[-1])
+        if is_stopped and self.used() - self.used_before >= OVERFLOW_BYTES_MIN:
+            self._note_overflow()  # The code that notices it may have been stopped, too.
+        if self._lacks_memory or (is_stopped and result[-1] == b"memory"):
             raise OutOfMemory
+        if failure is not None:
+            raise failure
+        if parts and len(result) > SIMPLE and result[1] is True:
+            return (*result[:LIST_AT], *parts, *result[LIST_AT:])
         return result
 
     # Lua calls these functions. None of them may raise an exception. So they take objects of any type: a
-    # compiled function checks the types of its arguments before its first line.
+    # compiled function checks the types of its arguments before its first line. What they return needs no
+    # memory: each string is in `core.names`, or has passed `_takes`.
+
+    def _guarded(self, function: Callable[..., Any], fallback: Any) -> Callable[..., Any]:
+        """Return a function that keeps an exception for the end of the run, and returns `fallback`."""
+
+        def guarded(*args: Any) -> Any:
+            try:
+                return function(*args)
+            except BaseException as error:
+                self._failure = self._failure or error
+                return fallback
+
+        return guarded
 
     def _call(self, *args: Any) -> Any:
-        result = self._run_command(args)
+        if self._failure is not None:
+            return b"host", b"stop"
+        try:
+            result = self._run_command(args)
+        except BaseException as error:
+            self._failure = error
+            return b"host", b"stop"
         if not self._work_of_commands:
             return result
         units, self._work_of_commands = self._work_of_commands, 0
@@ -301,12 +379,12 @@ class State:
             reply = self._host.call(list(args) or self._take_parts())
         except ReplyError as error:
             reply = error
-        except BaseException as error:
-            return self._stop(error)
         kind = type(reply)
-        if not self._fits(len(reply) if kind is bytes else 0):
-            return self._stop(None)
-        if kind is bytes or kind is int:
+        if kind is bytes:
+            return reply if self._takes(reply, ROOM_BYTES) else _NO_MEMORY
+        if not self._fits(ROOM_BYTES):
+            return _NO_MEMORY
+        if kind is int:
             return reply
         if reply is None:
             return None if self._protocol == RESP3 else False
@@ -317,37 +395,41 @@ class State:
     def _give(self, reply: Reply) -> Any:
         """Do what `_run_command` does for replies that are not simple."""
         if isinstance(reply, ReplyError):
-            return error_line(reply), b"error"
+            line = error_line(reply)
+            return (line, b"error") if self._takes(line, 0) else _NO_MEMORY
         value = to_lua(reply, self._protocol)
         if not isinstance(value, list | dict):
-            return value
+            return value if not isinstance(value, bytes) or self._takes(value, 0) else _NO_MEMORY
         strings = strings_in(value)
         size = sum(map(len, strings))
-        if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1)):
-            return self._stop(None)
+        if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1) + ROOM_BYTES):
+            return _NO_MEMORY
         units, price = self._strings.weigh(strings, self._seed) if size > SMALL_BYTES else (0, 1)
         units += size // BYTES_PER_UNIT + len(strings)
         if units > self._work:
             return b"work", b"stop"
-        return self._runtime.table_from(value, recursive=True), b"table", units, price
+        self._set_limit(0)
+        try:
+            table = self._runtime.table_from(value, recursive=True)
+        finally:
+            self._set_limit(self._limit, True)
+        return (table, b"table", units, price) if self._fits(0) else _NO_MEMORY
 
     def _is_allowed(self, *args: Any) -> Any:
-        try:
-            assert self._host is not None
-            return self._host.is_allowed(list(args) or self._take_parts())
-        except BaseException as error:
-            return self._stop(error)
+        assert self._host is not None
+        return self._host.is_allowed(list(args) or self._take_parts())
 
-    def _log(self, level: Any, text: Any) -> Any:
-        try:
-            assert self._host is not None
+    def _log(self, level: Any, text: Any) -> None:
+        assert self._host is not None
+        if self._failure is None and not self._lacks_memory:
             self._host.log(level, text)
-        except BaseException as error:
-            return self._stop(error)
-        return None
 
     def _set_protocol(self, version: Any) -> None:
         self._protocol = version
+
+    def _sha1_hex(self, text: Any) -> bytes:
+        digest = sha1(text, usedforsecurity=False).hexdigest().encode()
+        return digest if self._takes(digest, 0) else b""
 
     def _collect_parts(self, *values: Any) -> None:
         self._parts.extend(values)
@@ -358,32 +440,57 @@ class State:
 
     def _limit_instructions(self, chunk: Any) -> Any:
         try:
-            changed = limit_instructions(chunk)
+            changed = limit_instructions(chunk, stand_ins=self._keys == STAND_INS)
         except TooComplex:
             return None
-        return changed if self._fits(len(changed)) else self._stop(None)
+        return changed if self._takes(changed, ROOM_BYTES) else _NO_MEMORY
 
     def _weigh_strings(self, text: Any) -> tuple[int, int]:
         return self._strings.weigh([text], self._seed)
 
-    def _fits(self, size: int) -> bool:
-        """Tell whether Lua can take a value. If not, it may use any memory, to end in peace."""
-        if self._memory_used(True) + size <= self._bytes_max:
-            return True
-        self._runtime.set_max_memory(0)
-        return False
+    def _note_overflow(self) -> None:
+        self.has_overflowed = True
 
-    def _stop(self, failure: BaseException | None) -> tuple[bytes, bytes]:
-        self._failure = failure
-        return b"memory" if failure is None else b"host", b"stop"
+    def _limit_memory(self) -> None:
+        self._set_limit(self._limit, True)
+
+    def _lift_limit(self) -> None:
+        self._set_limit(0)
+
+    def _has_room(self) -> bool:
+        """Tell whether the stack of a coroutine can double, and take as many values as a call can have."""
+        return self._fits(self.used() + 4 * ROOM_BYTES)
+
+    def _takes(self, text: bytes, room: int) -> bool:
+        """Make sure that a function can return a string to Lua, and leave `room`. Or return False.
+
+        A new string can double Lua's table of strings, which then takes less than the strings do. If that
+        could reach the limit, the string is made here. Lua finds it when the function returns.
+        """
+        size = self._memory_used(True) + len(text) + room
+        if 2 * size < self._limit and not self._lacks_memory:
+            return True
+        if not self._fits(len(text) + room):
+            return False
+        self._lift_limit()
+        try:
+            self._last_string[1] = text
+        finally:
+            self._limit_memory()
+        return self._fits(0)
+
+    def _fits(self, size: int) -> bool:
+        """Tell whether Lua has so much memory left. If not, the run ends with OutOfMemory in any case."""
+        if self._memory_used(True) + size > self._limit:
+            self._lacks_memory = True
+        return not self._lacks_memory
+
+
+_NO_MEMORY: Final = b"memory", b"stop"
 
 
 def _refuse_attribute(*_: object) -> NoReturn:
     raise AttributeError("scripts cannot use Python objects")
-
-
-def _sha1_hex(text: Any) -> bytes:
-    return sha1(text, usedforsecurity=False).hexdigest().encode()
 
 
 @cache

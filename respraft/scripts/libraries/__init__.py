@@ -15,7 +15,7 @@ CHUNK_NAME: Final = "@respraft/libraries/%s.lua"
 """How Lua names a file. `arguments.lua` finds the frames of the libraries by this name."""
 
 
-def install(runtime: lua51.LuaRuntime, charge: Any, made: Any) -> Any:
+def install(runtime: lua51.LuaRuntime, charge: Any, made: Any, object_keys: Any = None) -> Any:
     """Load the libraries into a new Lua state. Return a table with them, and with `reset`.
 
     Call `reset` before each script, because a script can change the settings of cjson.
@@ -24,10 +24,13 @@ def install(runtime: lua51.LuaRuntime, charge: Any, made: Any) -> Any:
         runtime: The Lua state, with all functions of Lua.
         charge: A Lua function. It takes a number of instructions, and ends the script past its budget.
         made: A Lua function. It takes a string that the libraries have made, charges for it, and returns it.
+        object_keys: A Lua table. Its function `stop` is called at a key of MessagePack that may be a table.
+            Or its function `stand_in` returns what to use in place of such a key. With `are_ordered`, tables
+            with such keys can be packed.
     """
     files = _compiled_files()
     load = runtime.execute(b"return loadstring(...)", files[b"libraries"])
-    return load(runtime.table_from(files), charge, made)
+    return load(runtime.table_from(files), charge, made, object_keys or runtime.table())
 
 
 @cache

@@ -6,8 +6,8 @@ local INT_END = 2 ^ 31
 
 -- Return the number of keys, and the highest key if all of them are integers from 1 on.
 --
--- Keys that are neither strings, numbers nor booleans are ordered by their addresses. These differ between nodes, so
--- the third result is the type of such a key. If there are several types, it is the first one by name.
+-- The third result is the type of a key that is neither a string, a number nor a boolean. If there are several
+-- types, it is the first one by name.
 return function(value)
     local count, highest, unordered = 0, 0, nil
     for key in next, value do

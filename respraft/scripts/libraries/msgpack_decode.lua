@@ -2,7 +2,7 @@
 --
 -- `position` is that of the byte to read next.
 
-local require, charge_bytes, made = ...
+local require, charge_bytes, made, object_keys = ...
 local numbers = require('numbers')
 local arguments = require('arguments')
 local fail, DEPTH_MAX = arguments.fail, arguments.DEPTH_MAX
@@ -55,7 +55,7 @@ local NUMBERS = {
     [0xCF] = { read_long, 8 }, [0xD3] = { read_long, 8 },
 }
 
-local read_value
+local read_value, read_key
 
 local function read_string(text, position, length)
     check_size(text, position, length)
@@ -78,7 +78,7 @@ local function read_map(text, position, length, depth)
     local map = {}
     for count = 1, length do
         local key, value
-        key, position = read_value(text, position, depth + 1)
+        key, position = read_key(text, position, depth + 1)
         value, position = read_value(text, position, depth + 1)
         if key == nil or key ~= key then
             error(key == nil and 'table index is nil' or 'table index is NaN', 0)
@@ -98,53 +98,66 @@ local CONTAINERS = {
     [0xDE] = { read_map, 2 }, [0xDF] = { read_map, 4 },
 }
 
--- Return the value at `position`, and the position behind it.
-function read_value(text, position, depth)
-    local first = byte(text, position)
-    if not first then
-        fail('Missing bytes in input.')
-    end
-    position = position + 1
-    if first >= 0xA0 and (first < 0xC0 or first == 0xD9) then -- A string of up to 255 bytes. Most values are such.
-        local length = first - 0xA0
-        if first == 0xD9 then
-            length, position = byte(text, position) or 0, position + 1
-        end
-        local last = position + length - 1
-        if last > #text then
+-- Make a function that returns the value at `position`, and the position behind it.
+local function new_reader(depth_max, too_deep)
+    return function(text, position, depth)
+        local first = byte(text, position)
+        if not first then
             fail('Missing bytes in input.')
         end
-        return made(sub(text, position, last)), last + 1
-    elseif first < 0x80 then
-        return first, position
-    elseif first >= 0xE0 then
-        return first - 0x100, position
-    elseif first == 0xC0 then
-        return nil, position
-    elseif first == 0xC2 or first == 0xC3 then
-        return first == 0xC3, position
+        position = position + 1
+        if first >= 0xA0 and (first < 0xC0 or first == 0xD9) then -- Most values are such short strings.
+            local length = first - 0xA0
+            if first == 0xD9 then
+                length, position = byte(text, position) or 0, position + 1
+            end
+            local last = position + length - 1
+            if last > #text then
+                fail('Missing bytes in input.')
+            end
+            return made(sub(text, position, last)), last + 1
+        elseif first < 0x80 then
+            return first, position
+        elseif first >= 0xE0 then
+            return first - 0x100, position
+        elseif first == 0xC0 then
+            return nil, position
+        elseif first == 0xC2 or first == 0xC3 then
+            return first == 0xC3, position
+        end
+        local number, container = NUMBERS[first], CONTAINERS[first]
+        if number then
+            return number[1](text, position, number[2]), position + number[2]
+        end
+        local read, length
+        if container then
+            read, length = container[1], read_unsigned(text, position, container[2])
+            position = position + container[2]
+        elseif first < 0x90 then
+            read, length = read_map, first - 0x80
+        elseif first < 0xA0 then
+            read, length = read_array, first - 0x90
+        else
+            fail('Bad data format in input.')
+        end
+        if depth >= depth_max then
+            too_deep('stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)')
+        end
+        local value
+        value, position = read(text, position, length, depth)
+        return value, position
     end
-    local number, container = NUMBERS[first], CONTAINERS[first]
-    if number then
-        return number[1](text, position, number[2]), position + number[2]
+end
+
+read_value = new_reader(DEPTH_MAX, fail)
+read_key = read_value
+if object_keys.stop then
+    read_key = new_reader(0, object_keys.stop)
+elseif object_keys.stand_in then
+    function read_key(text, position, depth)
+        local key, behind = read_value(text, position, depth)
+        return type(key) == 'table' and object_keys.stand_in(key) or key, behind
     end
-    local read, length
-    if container then
-        read, length = container[1], read_unsigned(text, position, container[2])
-        position = position + container[2]
-    elseif first < 0x90 then
-        read, length = read_map, first - 0x80
-    elseif first < 0xA0 then
-        read, length = read_array, first - 0x90
-    else
-        fail('Bad data format in input.')
-    end
-    if depth >= DEPTH_MAX then
-        fail('stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)')
-    end
-    local value
-    value, position = read(text, position, length, depth)
-    return value, position
 end
 
 return read_value

@@ -1,6 +1,6 @@
 -- MessagePack from Lua values, for the library `cmsgpack`.
 
-local require, charge_bytes = ...
+local require, charge_bytes, _, object_keys = ...
 local fail = require('arguments').fail
 local measure_keys = require('keys')
 local numbers = require('numbers')
@@ -84,7 +84,7 @@ local function append(pieces, count, value, depth)
         pieces[count] = value and '\195' or '\194'
     elseif kind == 'table' and depth < DEPTH_MAX then
         local size, highest, unordered = measure_keys(value)
-        if unordered then
+        if unordered and not object_keys.are_ordered then
             fail('a table with a %s as a key has another order on each node', unordered)
         elseif size == highest then
             pieces[count] = table_header(size, 0x90, 0xDC)

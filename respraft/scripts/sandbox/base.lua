@@ -5,6 +5,7 @@ local charge, check, error, getinfo = core.charge, core.check, error, debug.geti
 local getmetatable, setmetatable, setfenv = getmetatable, setmetatable, setfenv
 local next, rawget, rawset, select, tostring, type = next, rawget, rawset, select, tostring, type
 local find, gsub, unpack, xpcall = string.find, string.gsub, unpack, xpcall
+local rawequal, real_metatable, refund = rawequal, debug.getmetatable, core.refund
 local base = {}
 core.base = base
 
@@ -34,7 +35,7 @@ function core.contents_of(value)
   return shared[value] or value
 end
 
--- Tables and functions as keys are ordered by their addresses, which differ between nodes.
+-- Below feature level 3, a script cannot go through keys of other types (`stand_ins.lua`).
 local ORDERED = { number = true, string = true, boolean = true }
 
 local function check_order(key)
@@ -42,6 +43,7 @@ local function check_order(key)
     core.fail("a table with a " .. type(key) .. " as a key has another order on each node")
   end
 end
+core.check_order = check_order
 
 function base.next(contents, key)
   if key == nil then core.charge_deleted() end
@@ -58,6 +60,8 @@ function base.pairs(contents)
   return base.next, contents, nil
 end
 
+local TOSTRING_REFUND = 14
+
 -- An address is not the same on every node, nor is the sign of a NaN. Redis mostly shows -nan.
 function base.tostring(...)
   local value = ...
@@ -66,7 +70,11 @@ function base.tostring(...)
   if kind == "number" then return value == value and tostring(value) or "-nan" end
   if select("#", ...) == 0 or kind == "nil" or kind == "boolean" then return core.native.tostring(...) end
   local metatable = getmetatable(value)
-  if type(metatable) == "table" and rawget(metatable, "__tostring") ~= nil then return tostring(value) end
+  if type(metatable) == "table" and rawget(metatable, "__tostring") ~= nil then
+    refund(TOSTRING_REFUND)
+    -- `__metatable` can show a table with `__tostring` in place of one without.
+    if rawget(real_metatable(value), "__tostring") ~= nil then return tostring(value) end
+  end
   return kind .. ": (nil)"
 end
 
@@ -123,6 +131,13 @@ local COLLECTOR = {
   step = false,
   stop = 0,
 }
+
+-- C reads an option up to its first zero byte.
+setmetatable(COLLECTOR, {
+  __index = function(_, option)
+    if type(option) == "string" then return rawget(COLLECTOR, core.native.match(option, "^%Z*")) end
+  end,
+})
 
 function base.collectgarbage(option)
   local answer = COLLECTOR[option == nil and "collect" or option]
@@ -181,16 +196,33 @@ local function has_no_position(message)
   return find(message, "^attempt to ") or find(message, "^invalid key to ") or message == READ_ONLY
 end
 
--- Messages of Lua are shorter. Others need not be searched.
-local OWN_BYTES_MAX = 1000
+local function is_overflow(message)
+  return type(message) == "string" and find(message, "stack overflow", -14, true)
+end
+
+local handled = {} -- The messages of errors, as keys.
+
+-- Tell whether a stack has overflowed since the last call.
+function core.has_overflowed()
+  if next(handled) == nil then return false end
+  local messages = handled
+  handled = {}
+  for message in next, messages do
+    if is_overflow(message) then return true end
+  end
+  return false
+end
+
+local own_position = core.own_position
 
 -- Functions of the sandbox call C functions of Lua. In Redis, scripts call these directly. So errors get the
 -- position and the names that they have there. `raised` is the frame of the C function, `called` that of our
 -- function.
 local function place(message, raised, called, frame)
   if type(message) ~= "string" or not raised or not called then return message end
-  if #message > OWN_BYTES_MAX then return message end
-  message = gsub(message, core.own_position, "")
+  if #message > 1000 then return message end -- Messages of Lua are shorter.
+  handled[message] = true
+  message = gsub(message, own_position, "")
   if raised.what ~= "C" or raised.func == error or called.source ~= core.source then return message end
   if has_no_position(message) then return message end
   message = gsub(message, "^(bad argument #%d+ to )'[^']*'", "%1'" .. (called.name or "?") .. "'")
@@ -240,8 +272,23 @@ function base.pcall(...)
   return finish(xpcall(function() return callee(unpack(arguments, 1, count)) end, on_error))
 end
 
+-- The call of the hook itself can overflow the stack. Lua then runs the handler of the error without hooks, so
+-- nothing could stop it. Therefore the script's handler gets an overflow when the stack is unwound.
+local postponed = {}
+local HANDLER_REFUND = 28
+
+local function handle_postponed()
+  local handle, message = postponed.handle, postponed.message
+  local ok, value = xpcall(function() return handle(message) end, on_error)
+  check(value)
+  if ok then return false, value end
+  return false, "error in error handling"
+end
+
 local function finish_plain(ok, ...)
-  if not ok then check(...) end
+  if ok then return ok, ... end
+  if rawequal(..., postponed) then return handle_postponed() end
+  check(...)
   return ok, ...
 end
 
@@ -251,6 +298,11 @@ function base.xpcall(...)
   return finish_plain(xpcall(callee, function(message)
     check(message)
     message = locate(message)
+    if is_overflow(message) then
+      postponed.handle, postponed.message = handle, message
+      return postponed
+    end
+    refund(HANDLER_REFUND)
     return handle(message)
   end))
 end

@@ -2,7 +2,7 @@
 
 local core = ...
 local check, error, native, select, type = core.check, error, core.native, select, type
-local create, resume = coroutine.create, coroutine.resume
+local charge_resume, create, resume = core.charge_resume, coroutine.create, coroutine.resume
 local coroutines = { running = coroutine.running, status = coroutine.status, yield = coroutine.yield }
 core.coroutines = coroutines
 
@@ -13,8 +13,6 @@ function coroutines.create(...)
   return thread
 end
 
-local RESUME_UNITS = 10
-
 local function finish(thread, ok, ...)
   if ok then return true, ... end
   local message = ...
@@ -23,10 +21,9 @@ local function finish(thread, ok, ...)
 end
 
 function coroutines.resume(...)
-  local thread = ...
-  if type(thread) ~= "thread" then return native.resume(...) end
-  core.charge(RESUME_UNITS)
-  return finish(thread, resume(...))
+  if type((...)) ~= "thread" then return native.resume(...) end
+  charge_resume(select("#", ...))
+  return finish(..., resume(...))
 end
 
 local function unwrap(ok, ...)

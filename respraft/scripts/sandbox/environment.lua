@@ -4,6 +4,7 @@ local core = ...
 local base, protect = core.base, core.protect
 local debug, setfenv, setmetatable, type = debug, setfenv, setmetatable, type
 local loadstring, setupvalue, string_dump = loadstring, debug.setupvalue, string.dump
+local limit_instructions = core.host.limit_instructions
 
 local mathematics = {}
 for name, value in pairs(math) do mathematics[name] = value end
@@ -45,14 +46,29 @@ function core.compile(source, name, environment)
     core.check(message)
     return nil, message
   end
-  local limited, kind = core.host.limit_instructions(string_dump(compiled))
+  local limited, kind = limit_instructions(string_dump(compiled))
   if kind == "stop" then core.stop(limited) end
   if not limited then return nil, "function or expression too complex" end
-  compiled = loadstring(limited, name)
-  setupvalue(compiled, 1, core.weigh)
+  compiled, message = loadstring(limited, name)
+  if not compiled then
+    core.check(message)
+    return nil, message
+  end
+  setupvalue(compiled, 1, core.inserted)
   return setfenv(compiled, environment or core.environment)
 end
 
--- Lupa looks for these names before each call. If they were collected, it would need memory where it cannot
--- fail.
-core.names = { "debug", "traceback", "POBJECT" }
+-- Compile for Python, which needs memory to take the result.
+function core.compile_for_host(source, name, environment)
+  core.host.limit_memory()
+  local compiled, message = core.compile(source, name, environment)
+  core.host.lift_limit()
+  return compiled or message
+end
+
+-- Lupa, Lua and `state.py` use these strings where an allocation must not fail. So they always exist.
+core.names = {
+  "debug", "traceback", "POBJECT",
+  "error in error handling", "C stack overflow", "cannot resume non-suspended coroutine",
+  "", "OK", "status", "table", "error", "stop", "work", "memory", "host",
+}

@@ -1,5 +1,9 @@
 -- Counts the work of a script, and stops the script past the limit in a way that it cannot catch.
 -- One unit is one instruction of Lua. Functions in C charge for what they do.
+--
+-- The instructions of the sandbox count, too, and all releases of a feature level must count the same. So a
+-- change in any file of the sandbox keeps the number of instructions, and the places among them at which `spent` is
+-- read and written (`tests/unit/scripts/test_counts.py`).
 
 local core = ...
 local error, find, max, min, rawget = error, string.find, math.max, math.min, rawget
@@ -24,22 +28,51 @@ local earning_calls = 0 -- How many more calls raise the limit in this run.
 
 local OWN_PRICE = 1 / 6 -- The slowest instructions of scripts take much longer than those of the sandbox.
 
+-- A tick is lost if it comes between reading and writing `spent`, and a loop can have all its ticks there. So the
+-- ticks have a limit of their own. It leaves room for the instructions that do not count.
+local INSTRUCTIONS_PER_UNIT_MAX = 12
+local ticks_max, ticks_left = 0, math.huge
+
 local tick
 
 local function stop(reason)
-  stopped = stopped or reason
+  stopped, ticks_left = stopped or reason, 0
   sethook(tick, "", period) -- What still runs has a whole period, and no more.
   error(STOPPED, 0)
 end
 
+local function stop_at_tick()
+  if work_max < math.huge then stop("work") end -- Otherwise the run has ended.
+end
+
+assert(period == 250, "a constant saves an instruction in `tick`")
+
 function tick()
-  spent = spent + period * price
-  if spent > work_max or stopped then stop("work") end
+  local total, left = spent + 250 * price, ticks_left - 1
+  spent = total
+  ticks_left = left
+  if total > work_max or left < 0 then stop_at_tick() end
 end
 
 local function charge(units)
   if units > 0 then spent = spent + units end -- Not for a NaN.
   if spent > work_max or stopped then stop("work") end
+end
+
+-- Take back the cost of instructions that have just run.
+function core.refund(units)
+  spent = spent - units
+end
+
+-- Lua ends the process if it has no memory to grow the stack of a coroutine that does not run. There is always
+-- room for a few values.
+local has_room, FEW_VALUES = core.host.has_room, 16
+
+-- Charge for resuming a coroutine with so many values.
+function core.charge_resume(count)
+  spent = spent + 10
+  if spent > work_max then stop("work") end
+  if count > FEW_VALUES and not has_room() then stop("memory") end
 end
 
 local EARNING_UNITS = 16 -- The instructions of `charge_call` do not count.
@@ -53,9 +86,12 @@ end
 -- Begin a run, which may spend so many units. The count of instructions begins anew, too. `seed` is the same
 -- on every node.
 function core.begin(units, seed)
+  sethook(tick, "", period) -- What is left of the last period must not end behind the next line.
   spent, work_max, stopped = 0, units, false
   odd_keys, doubles, deleted = 0, 0, 0
   earning_calls = earning_calls_max
+  ticks_max = (units + earning_calls_max * call_units) * INSTRUCTIONS_PER_UNIT_MAX / period
+  ticks_left = ticks_max
   next_sample, drawn = FREE_STRINGS, seed % PRIME + 1
   sethook(tick, "", period)
 end
@@ -77,6 +113,13 @@ function core.end_run()
   local reason = stopped
   work_max, stopped, price, long_strings = math.huge, false, 1, 0
   return spent, reason
+end
+
+-- Call this behind `end_run`. Return the least that the run costs, however many ticks it has lost.
+function core.end_ticks()
+  local left = ticks_left
+  ticks_left = math.huge
+  return core.like_0_2_0 and -math.huge or (ticks_max - left) * period / INSTRUCTIONS_PER_UNIT_MAX
 end
 
 -- Strings can make Lua slow by what they contain (`strings.py`). So Python looks at strings with a long
@@ -169,7 +212,7 @@ end
 -- Called by the instructions that `bytecode.py` inserts: with a string that was made, with two values that
 -- will be compared, or with a table, a key, a value and true. With true alone it returns the function that
 -- takes all values of `...`.
-function core.weigh(one, other, value, is_stored)
+function core.weigh_with_any_keys(one, other, value, is_stored)
   if is_stored then
     spent = spent - STORE_UNITS
     if value == nil then deleted = deleted + 1 end
@@ -186,6 +229,46 @@ function core.weigh(one, other, value, is_stored)
     charge(comparison_cost(one, other))
   end
 end
+
+-- The same with as many instructions, but a key that is neither a number nor a string stops the run. It begins
+-- again with `stand_ins.lua`.
+function core.weigh_with_plain_keys(one, other, value, is_stored)
+  if is_stored then
+    local total = spent - 12 -- STORE_UNITS.
+    if value == nil then
+      spent = total
+      deleted = deleted + 1
+      local kind = type(other)
+      if kind == "number" then
+        local key = other
+        if not (key < USUAL and key > -USUAL and key % 1 == 0) then note_odd(one, key) end
+      elseif kind ~= "string" then
+        stop("keys")
+      end
+    else
+      spent = total
+      local kind = type(other)
+      if kind == "number" then
+        local key = other
+        if not (key < USUAL and key > -USUAL and key % 1 == 0) then note_odd(one, key) end
+      elseif kind ~= "string" then
+        stop("keys")
+      end
+    end
+  elseif other == nil then
+    if one == true then return count_values end
+    if type(one) == "string" then
+      spent = spent - JOIN_UNITS
+      made(one)
+    end
+  elseif type(one) == "string" and type(other) == "string" then
+    charge(comparison_cost(one, other))
+  end
+end
+
+core.weigh = core.keys == "plain" and core.weigh_with_plain_keys or core.weigh_with_any_keys
+core.inserted = core.weigh
+core.object_keys = { stop = core.keys == "plain" and function() stop("keys") end } -- For the libraries.
 
 -- Let a limit through that was caught. Lua raises NO_MEMORY itself.
 function core.check(message)

@@ -12,7 +12,13 @@ local fresh -- A seed that was not used yet.
 local function seed(state)
   fresh = state
 end
-core.seed = seed
+
+-- A run without a seed stops when `random` divides it.
+local NO_SEED = setmetatable({}, { __div = function() core.stop("seed") end })
+
+function core.seed(state)
+  fresh = state < 0 and NO_SEED or state
+end
 
 -- The factor is 0x5DEECE66D. Numbers hold 53 bits, so it is multiplied in halves of 24 bits.
 local function random()

@@ -139,10 +139,15 @@ local function on_error(failure)
   return { err = message.err, source = frame and frame.source, line = frame and frame.currentline }
 end
 
+local end_ticks, has_overflowed, note_overflow = core.end_ticks, core.has_overflowed, host.note_overflow
+
 -- Return the work, and then the value of the script, as `export` does. An error comes as false, its text,
 -- source, line, and the limit that stopped the script.
 local function finish(ok, ...)
   local spent, stopped = core.end_run()
+  local least = end_ticks()
+  if least > spent then spent = least end
+  if has_overflowed() then note_overflow() end
   if ok and not stopped then return spent, ... end
   core.leave_library()
   local failure = ...
@@ -158,12 +163,14 @@ end
 
 -- Free the memory of the runs until now, and stop the collector again.
 function core.collect()
-  globals.KEYS, globals.ARGV = nil, nil
+  -- The collector removes keys whose value is nil. They would come back in other places of `pairs(_G)`.
+  globals.KEYS, globals.ARGV = false, false
   core.native.collectgarbage("collect")
   core.native.collectgarbage("stop")
 end
 
 local begin, reset_libraries, seed_random = core.begin, core.libraries.reset, core.seed
+local limit_memory, reset_stand_ins = host.limit_memory, core.reset_stand_ins
 
 -- What Python wants to run: a compiled script, or a library and the name of a function.
 local compiled, called, keys, arguments
@@ -184,6 +191,8 @@ local function run(work, seed)
   core.protocol = 2
   seed_random(seed)
   reset_libraries()
+  if reset_stand_ins then reset_stand_ins() end
+  limit_memory()
   begin(work, seed)
   if called == nil then
     globals.KEYS, globals.ARGV = keys, arguments

@@ -3,7 +3,7 @@
 local core = ...
 local charge, native, bytes_per_unit = core.charge, core.native, core.bytes_per_unit
 local charge_characters, comparison_cost = core.charge_characters, core.comparison_cost
-local check_writable, made = core.check_writable, core.made
+local check_writable, made, weigh = core.check_writable, core.made, core.weigh
 local getmetatable, log, max, next, rawget = getmetatable, math.log, math.max, next, rawget
 local select, tonumber = select, tonumber
 local tostring, type = tostring, type
@@ -128,7 +128,7 @@ function tables.remove(...)
   local contents, position = ...
   check_writable(contents)
   if position then charge_moves(contents, position) end
-  core.weigh(contents, nil, nil, true)
+  weigh(contents, "", nil, true)
   return native.remove(...)
 end
 
