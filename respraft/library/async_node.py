@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from respraft.commands.table import CommandTable
+from respraft.library.attributes import share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed
 from respraft.library.configuration import Configuration, Member
 from respraft.library.errors import (
@@ -86,6 +87,7 @@ class AsyncNode:
             )
         self._table = CommandTable([*EVERY_SERVER, *own])
         self._machine = machine
+        share_what_is_no_state(machine)
         self._fresh = list(pieces_of(machine))
         self._configuration = configuration
         self._config = configuration.to_config()
@@ -293,7 +295,7 @@ class AsyncNode:
     # -- Internals -----------------------------------------------------------------------------------
 
     def _user_machine(self, store: Any) -> UserMachine:
-        return UserMachine(store, self._machine, fresh=self._fresh)
+        return UserMachine(store, self._machine, fresh=self._fresh, has_callers=lambda: bool(self._calls))
 
     def _running(self) -> ConsensusNode[UserMachine]:
         if self._node is None:
@@ -316,12 +318,13 @@ class AsyncNode:
             raise ValueError(
                 f"the command has {len(command)} bytes, but at most {COMMAND_BYTES_MAX} are allowed"
             )
+        command = bytes(command)  # The caller may change a bytearray while the node waits for a leader.
         loop = asyncio.get_running_loop()
         seconds = self._configuration.timeout_s if timeout is None else timeout
         until = loop.time() + seconds
         while True:
             call = Call(self._running(), loop.create_future(), len(command) + COMMAND_OVERHEAD_BYTES)
-            call.submit([NO_NAME, bytes(command)], write=write, stale=stale)
+            call.submit([NO_NAME, command], write=write, stale=stale)
             timer = loop.call_at(until, call.expire_write if write else call.expire_read)
             try:
                 return await self._answer_of(call)

@@ -12,7 +12,7 @@ nodes have the same state only if the machine follows these rules:
 
 * **Deterministic**: the result of `apply` depends only on the machine, the command and the context. Use
   `context.time_ms` instead of a clock, and `context.random` instead of `random`. Use no I/O. Do not iterate
-  over a set of strings or bytes: its order differs between processes.
+  over a set: its order differs between nodes.
 * **Complete**: `snapshot` yields the whole state. Anything else is lost at a restart.
 * **Fast**: a command takes a few milliseconds at most. The node does nothing else meanwhile.
 * **Reads change nothing.**
@@ -27,17 +27,14 @@ anything: that costs nothing. After any other exception the node restores the st
 import copy
 import random
 from collections.abc import Iterable
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, Self
 
-import msgspec
-
+from respraft.library.attributes import encode_state, restore_state, take_defaults
 from respraft.library.errors import CommandError
 from respraft.library.own_command import DECLARED, OwnCommand
 
 PIECE_BYTES: Final = 1 << 20
 """Size of the pieces that the default `snapshot` yields."""
-
-_PLAIN: Final = (type(None), bool, int, float, str, bytes)
 
 
 class Context:
@@ -78,8 +75,14 @@ class Machine:
                 found[declared.spec.name] = declared
         cls.own_commands = tuple(found[name] for name in sorted(found))
 
+    def __new__(cls, *_arguments: Any, **_options: Any) -> Self:
+        """Return a machine with its own copy of each mutable class attribute (`attributes.py`)."""
+        machine = super().__new__(cls)
+        take_defaults(machine)
+        return machine
+
     def apply(self, command: bytes, context: Context) -> Any:
-        """Execute a command. The caller of `write` gets the return value.
+        """Execute a command. The caller of `write` gets a copy of the return value.
 
         Args:
             command: The argument of `write`. The machine defines its format.
@@ -91,10 +94,9 @@ class Machine:
         raise CommandError("this machine has no apply() method")
 
     def read(self, query: bytes, context: Context) -> Any:
-        """Answer a query. The caller of `read` gets the return value. Change nothing.
+        """Answer a query. The caller of `read` gets a copy of the return value. Change nothing.
 
-        The default returns a copy of the attribute that the query names. Return copies as well: the caller
-        may use the value after the state has changed.
+        The default returns a copy of the attribute that the query names.
 
         Raises:
             CommandError: The machine refuses the query.
@@ -110,13 +112,12 @@ class Machine:
 
         The default stores all attributes. They may contain None, bool, int of 64 bits, float, str and bytes,
         and lists and dicts of those. If two attributes share an object, each gets its own copy in `restore`.
+        Slots, and attributes with a mutable default in the class, may contain more (`values.py`).
 
         Raises:
             TypeError: An attribute contains anything else. Override `snapshot` and `restore` then.
         """
-        for name, value in vars(self).items():
-            _check_plain(value, name)
-        state = msgspec.msgpack.encode(vars(self))
+        state = encode_state(self)
         for start in range(0, len(state), PIECE_BYTES):
             yield state[start : start + PIECE_BYTES]
 
@@ -126,23 +127,4 @@ class Machine:
         The node calls this at a start, and after a command has raised an exception. The state may be
         inconsistent then.
         """
-        state = msgspec.msgpack.decode(b"".join(pieces), type=dict[str, Any])
-        vars(self).clear()
-        vars(self).update(state)
-
-
-def _check_plain(value: object, name: str) -> None:
-    kind = type(value)
-    if kind is list:
-        for element in value:  # type: ignore[attr-defined]
-            _check_plain(element, name)
-    elif kind is dict:
-        for key, element in value.items():  # type: ignore[attr-defined]
-            _check_plain(key, name)
-            _check_plain(element, name)
-    elif kind not in _PLAIN:
-        raise TypeError(
-            f"attribute {name} contains a {kind.__name__}, which the default snapshot() cannot store. Use "
-            "None, bool, int, float, str, bytes, and lists and dicts of those, or override snapshot() and "
-            "restore()"
-        )
+        restore_state(self, b"".join(pieces))

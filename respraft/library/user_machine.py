@@ -11,6 +11,7 @@
 * **A failed snapshot stops nothing.** If `snapshot` raises an exception, the node logs it and tries again
   later. Nothing is lost, because the log keeps the commands. But until then no entries can be removed from
   the log.
+* **Callers cannot change the state.** They get copies of replies, made before the next command runs.
 
 In the log, the commands of `write` have an empty name, which no Redis client can send.
 """
@@ -26,11 +27,14 @@ from respraft.activity import Activity
 from respraft.commands.definition import Kind
 from respraft.commands.table import lookup
 from respraft.keyspace.record import DATABASES
+from respraft.library.attributes import ClassWatch, take_defaults, without_unchanged_defaults
+from respraft.library.copies import copy_of
 from respraft.library.errors import CommandError, SnapshotFailed
 from respraft.library.machine import Context
 from respraft.library.machine import Machine as OfUser
 from respraft.library.own_command import OwnCommand
 from respraft.library.snapshot_store import SnapshotStore
+from respraft.library.values import slots_of
 from respraft.replica.applier import load_applied
 from respraft.replica.machine import AttachedRead, Command, DatabaseCommand, Effect, Machine, Reply
 from respraft.resp.errors import ReplyError, unknown_command
@@ -69,6 +73,7 @@ class UserMachine(Machine):
         *,
         fresh: Sequence[bytes],
         journal_bytes_min: int = JOURNAL_BYTES_MIN,
+        has_callers: Callable[[], bool] = lambda: True,
     ) -> None:
         """Restore the machine from the store.
 
@@ -77,6 +82,7 @@ class UserMachine(Machine):
             machine: Nobody else uses it from now on. Its state has no meaning.
             fresh: The snapshot of a new machine. It is the same on every node.
             journal_bytes_min: See JOURNAL_BYTES_MIN.
+            has_callers: Tells whether a `write` or `read` waits on this node. If not, no reply is copied.
 
         Raises:
             Exception: `restore` of the machine raised it.
@@ -84,6 +90,8 @@ class UserMachine(Machine):
         self._machine = machine
         self._activity = Activity()
         self._fresh = fresh
+        self._has_callers = has_callers
+        self._class_watch = ClassWatch(type(machine))
         self._own: Final[dict[bytes, OwnCommand]] = {each.spec.name: each for each in machine.own_commands}
         self._journal_bytes_min = journal_bytes_min
         self._journal: list[tuple[int, int, int, Command]] = []  # Index, place, time, command.
@@ -185,7 +193,7 @@ class UserMachine(Machine):
 
     def digest(self) -> bytes:
         digest = blake2b(digest_size=16)
-        for piece in self._machine.snapshot():
+        for piece in pieces_of(self._machine):
             digest.update(piece)
         return digest.digest()
 
@@ -200,9 +208,13 @@ class UserMachine(Machine):
         self._index = load_applied(self)[0]
 
     def _restore(self) -> None:
+        if self._base is None and slots_of(type(self._machine)):
+            self._machine.restore(iter(self._fresh))  # Snapshots of earlier releases lack the slots.
         self._machine.restore(self._snapshots.pieces() if self._base is None else iter(self._base))
+        take_defaults(self._machine)  # The user's `restore` may have removed them.
 
     def _write_snapshot(self) -> None:
+        self._class_watch.check()
         size = self._snapshots.write(pieces_of(self._machine), self._meta)
         self._journal_bytes_max = max(self._journal_bytes_min, size)
         self._base = None
@@ -265,11 +277,11 @@ class UserMachine(Machine):
             return _unexpected(error)
         self._journal.append((index, place, time_ms, args))
         self._journal_bytes += sum(map(len, args)) + COMMAND_OVERHEAD_BYTES
-        return reply
+        return self._copy(args, reply)
 
     def _read(self, args: Command, context: Context) -> Reply:
         try:
-            return self._call(args, context, Kind.READ)
+            return self._copy(args, self._call(args, context, Kind.READ))
         except CommandError as error:
             return ReplyError(error.code, error.text)
         except MemoryError:
@@ -277,6 +289,19 @@ class UserMachine(Machine):
         except Exception as error:
             _log.warning("a read raised an exception", exc_info=True)
             return _unexpected(error)
+
+    def _copy(self, args: Command, reply: Reply) -> Reply:
+        """Return the reply for a caller of `write` or `read`. Those for Redis clients are copies already."""
+        if args[0] != NO_NAME or not self._has_callers():
+            return reply
+        try:
+            return copy_of(reply, type(self._machine))
+        except MemoryError:
+            raise
+        except Exception:
+            # The command has succeeded on all nodes, so this must not become its error.
+            _log.warning("a reply cannot be copied, so its caller must not change it", exc_info=True)
+            return reply
 
     def _call(self, args: Command, context: Context, kind: Kind) -> Any:
         """Execute one command. Raise its exceptions."""
@@ -300,10 +325,11 @@ class UserMachine(Machine):
 def pieces_of(machine: OfUser) -> Iterator[bytes]:
     """Yield the pieces of a machine's snapshot. Raises SnapshotFailed if the machine raises an exception."""
     try:
-        for piece in machine.snapshot():
-            if not isinstance(piece, bytes):
-                raise TypeError(f"snapshot() yields a {type(piece).__name__} instead of bytes")
-            yield piece
+        with without_unchanged_defaults(machine):
+            for piece in machine.snapshot():
+                if not isinstance(piece, bytes):
+                    raise TypeError(f"snapshot() yields a {type(piece).__name__} instead of bytes")
+                yield piece
     except MemoryError:
         raise
     except Exception as error:

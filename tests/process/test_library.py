@@ -578,3 +578,27 @@ def test_nodes_without_a_cluster_found_one_where_they_are_told_to(tmp_path: Path
         assert [node.read(b"value") for node in nodes.all] == [3, 3, 3]
     finally:
         nodes.stop()
+
+
+class Queue(respraft.Machine):
+    items: list[bytes] = []  # noqa: RUF012
+
+    def apply(self, command: bytes, context: respraft.Context) -> list[bytes]:
+        self.items.append(command)
+        return self.items
+
+
+def test_a_list_of_the_class_is_replicated_and_stored_whatever_callers_do_to_it(tmp_path: Path) -> None:
+    nodes = Nodes(tmp_path, Queue)
+    for rounds in (1, 2):
+        nodes.start()
+        try:
+            for node in nodes.all:
+                command = bytearray(b"x")
+                node.write(command).clear()  # type: ignore[arg-type]
+                command.clear()
+                node.read(b"items").clear()
+            assert [node.read(b"items") for node in nodes.all] == [[b"x"] * 3 * rounds] * 3
+        finally:
+            nodes.stop()
+        nodes.all = [nodes.new_node(node_id) for node_id in (1, 2, 3)]
