@@ -433,8 +433,8 @@ class Execution:
             ReplyError: A limit of the outer command is reached, so the outer command fails as a whole.
         """
         context, journal = self._context, self._keyspace.journal
-        # Twice as many, because the earlier commands of the entry count, too.
-        if self._keyspace.written_bytes > 2 * ENTRY_BYTES_MAX:
+        # Twice as many, because the earlier commands of the entry count, too. They do not concern reads.
+        if context.revision and self._keyspace.written_bytes > 2 * ENTRY_BYTES_MAX:
             context.bytes_left = -1
             raise too_big(ENTRY_BYTES_MAX)
         self._activity.call(definition.name)

@@ -14,6 +14,7 @@ from respraft.commands.charges import spend_on_elements
 from respraft.commands.context import Context
 from respraft.commands.key_walk import all_keys, scan_keys
 from respraft.keyspace.value import Value
+from respraft.resp.replies import size_of
 
 SLICE_ELEMENTS: Final = 10_000
 """Elements of a slice: about 10 ms."""
@@ -107,7 +108,11 @@ def read_keys(
         return part(list(all_keys(ctx)))[:most]
     progress = reads.setdefault(id(ctx.request), _Progress(ctx.request, None, 0))
     progress.position, keys = scan_keys(ctx, progress.position, SLICE_ELEMENTS)
-    progress.elements += part(keys)
+    found = part(keys)
+    progress.held += size_of(found)
+    ctx.budget.held = 0  # The other keys of the slice are dropped.
+    ctx.budget.hold(progress.held)
+    progress.elements += found
     progress.idle_turns = 0
     ctx.spend(len(progress.elements))
     if progress.position and (most is None or len(progress.elements) < most):

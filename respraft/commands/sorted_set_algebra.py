@@ -78,11 +78,10 @@ def zintercard(ctx: Context, args: list[bytes]) -> int:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]."""
     sources, options = _open_sources(ctx, args, 1)
     limit = 0
-    while options:
-        if options[0].upper() != b"LIMIT" or len(options) == 1:
+    for at in range(0, len(options), 2):
+        if options[at].upper() != b"LIMIT" or at + 1 == len(options):
             raise syntax_error()
-        limit = parse_from(options[1], 0, "LIMIT can't be negative")
-        options = options[2:]
+        limit = parse_from(options[at + 1], 0, "LIMIT can't be negative")
     found = len(_intersection(ctx, _Operation([(source, 1.0) for source in sources], max, False)))
     return min(found, limit) if limit else found
 
@@ -207,20 +206,21 @@ def _parse(ctx: Context, args: list[bytes], position: int, *, weighs: bool = Tru
     weights = [1.0] * len(sources)
     aggregate: Aggregate = _sum
     with_scores = False
-    while options:
-        option = options[0].upper()
+    at = 0
+    while at < len(options):
+        option, left = options[at].upper(), len(options) - at - 1
         taken = 1
-        if option == b"WEIGHTS" and weighs and len(options) > len(sources):
+        if option == b"WEIGHTS" and weighs and left >= len(sources):
             taken += len(sources)
-            weights = [_parse_weight(text) for text in options[1:taken]]
-        elif option == b"AGGREGATE" and weighs and len(options) > 1 and options[1].upper() in _AGGREGATES:
+            weights = [_parse_weight(text) for text in options[at + 1 : at + taken]]
+        elif option == b"AGGREGATE" and weighs and left and options[at + 1].upper() in _AGGREGATES:
             taken += 1
-            aggregate = _AGGREGATES[options[1].upper()]
+            aggregate = _AGGREGATES[options[at + 1].upper()]
         elif option == b"WITHSCORES" and position == 1:
             with_scores = True
         else:
             raise syntax_error()
-        options = options[taken:]
+        at += taken
     return _Operation(list(zip(sources, weights, strict=True)), aggregate, with_scores)
 
 

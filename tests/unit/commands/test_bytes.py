@@ -8,7 +8,7 @@ import tracemalloc
 
 import pytest
 
-from respraft.commands import context, execution, passing
+from respraft.commands import context, execution, long_reads, passing
 from respraft.commands.definition import Kind
 from respraft.commands.limits import BYTES_LEVEL
 from respraft.commands.machine import KeyspaceMachine
@@ -378,3 +378,19 @@ def test_a_script_that_runs_again_on_one_node_is_charged_once(node, store):
     for each in (node, again):
         assert each.apply([[b"EVAL", script, b"0"]]) == [BIG + 3_000_000]
     assert node.machine._keyspace.budget.mark() == again.machine._keyspace.budget.mark()
+
+
+def test_what_an_entry_has_written_does_not_refuse_later_reads(node):
+    assert node.apply([[b"SET", b"new", bytes(3 * LIMIT)]]) == [OK]
+    assert node.read([transaction_of([words("STRLEN new")])]) == [[3 * LIMIT]]
+
+
+def test_the_slices_of_a_long_read_share_the_limit(node, monkeypatch):
+    monkeypatch.setattr(long_reads, "SLICE_ELEMENTS", 5)
+
+    def read_in_turns(commands):
+        replies = next(filter(None, (node.read(commands) for _ in range(MANY))))
+        assert is_too_big(replies[0])
+        return replies
+
+    assert peak_of(read_in_turns, [words("ZRANGE zset 0 -1")]) < PEAK_MAX
