@@ -179,7 +179,7 @@ def restore(ctx: Context, args: Args) -> Reply:
         text = "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         raise ReplyError("ERR", text)
     try:
-        codes = list(_codes(Reader(unseal(args[2]), ctx.spend)))
+        codes = list(_codes(Reader(unseal(args[2]), ctx.spend, ctx.spend_more_bytes)))
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
     if policy == b"FLUSH":

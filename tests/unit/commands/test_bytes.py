@@ -16,6 +16,7 @@ from respraft.commands.table import lookup
 from respraft.commands.transactions import encode_transaction
 from respraft.keyspace import budget, elements, keyspace
 from respraft.rdb.dump import seal
+from respraft.rdb.primitives import encode_string
 from respraft.rdb.values import encode_list, encode_text
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
@@ -48,6 +49,7 @@ SPECIAL = {
     "PACKED_STRING": seal(encode_text(bytes(12 * LIMIT))),
     "PACKED_LIST": seal(encode_list([bytes(BIG)] * MANY)),
     "PACKED_PART": seal(encode_text(bytes(LIMIT // 2))),
+    "PACKED_CODE": seal(b"\xf5" + encode_string(bytes(12 * LIMIT))),
     "PUBLISHER": b"for i = 1, 9 do redis.call('PUBLISH', 'c', redis.call('GET', 'string0') .. i) end",
 }
 
@@ -193,6 +195,7 @@ CASES = [
     "RESTORE new# 0 PACKED_STRING",
     "RESTORE new# 0 PACKED_LIST",
     "RESTORE new# 0 PACKED_PART",
+    "FUNCTION RESTORE PACKED_CODE",
     "GET sparse",
     "BITOP NOT new# wide",
     "LCS sparse sparse",
