@@ -38,6 +38,13 @@ def main() -> int:
     parser.add_argument("--think-ms", type=float, help="longest pause of a client. Default: the seed decides")
     parser.add_argument("--election-ms", type=int, default=500, help="election timeout. Default: %(default)s")
     parser.add_argument("--older", type=Path, help="sources of a version from which nodes are upgraded")
+    parser.add_argument(
+        "--earlier-jobs",
+        type=int,
+        default=0,
+        help="jobs of 5 kB that pass through a queue before each round. Older versions, whose row cache has "
+        "no setting, need 20000",
+    )
     parser.add_argument("--report", type=Path, default=Path("build/chaos.html"), help="file for the report")
     parser.add_argument("--dir", type=Path, default=Path(tempfile.gettempdir()), help="directory for data")
     options = parser.parse_args()
@@ -50,6 +57,7 @@ def main() -> int:
         think_s=options.think_ms and options.think_ms / 1000,
         election_s=options.election_ms / 1000,
         older=options.older and options.older.resolve(),
+        earlier_jobs=options.earlier_jobs,
         slot_s=max(1.0, 60 * options.minutes / SLOTS),
     )
     arguments = [

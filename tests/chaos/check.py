@@ -3,7 +3,7 @@
 import re
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -22,8 +22,14 @@ BUDGET: Final = 500_000
 """Steps of the search for an order, for each key. They take some seconds."""
 UGLY: Final = re.compile(
     r"Traceback \(most recent|AssertionError|assert |never retrieved|was never awaited|Fatal Python|panicked"
+    r"|internal error in"
 )
 """Texts that must not be in the log of a node."""
+DIFFERS: Final = re.compile(
+    r"fingerprint differs|differs from that of the majority|have different data after"
+)
+"""What a node logs when fingerprints or states differ. It then heals, so the data at the end may be equal.
+The logs survive a kill, and the metrics of these events do not."""
 VIOLATION_SHOWN: Final = 30
 
 
@@ -53,8 +59,8 @@ def differences(states: dict[int, dict[bytes, object]]) -> list[str]:
     for number, state in others:
         keys = [key for key in first.keys() | state.keys() if first.get(key) != state.get(key)]
         if keys:
-            shown = [(key, first.get(key), state.get(key)) for key in keys[:3]]
-            wrong.append(f"nodes {one} and {number} differ in {len(keys)} keys: {shown}")
+            shown = [f"{key!r}: {first.get(key)!r:.100}, {state.get(key)!r:.100}" for key in keys[:3]]
+            wrong.append(f"nodes {one} and {number} differ in {len(keys)} keys: {'; '.join(shown)}")
     return wrong
 
 
@@ -126,6 +132,23 @@ def ugly_lines(text: str) -> list[str]:
     lines = text.splitlines()
     places = [place for place, line in enumerate(lines) if UGLY.search(line)]
     return ["\n".join(lines[max(0, place - 2) : place + 14]) for place in places[:2]]
+
+
+def divergences(text: str, damaged_ids: Collection[int], damaged_lines: Collection[int]) -> list[str]:
+    """Return the lines of a log which say that nodes differ, unless a fault has damaged the node.
+
+    Args:
+        text: The log of a node.
+        damaged_ids: The nodes that have run with damaged files.
+        damaged_lines: Numbers of the lines that this node logged while it was one of them.
+    """
+    return [
+        line
+        for number, line in enumerate(text.splitlines())
+        if DIFFERS.search(line)
+        and number not in damaged_lines
+        and not any(int(node_id) in damaged_ids for node_id in re.findall(r"\bnode (\d+)", line))
+    ]
 
 
 def _good(reply: object) -> object:

@@ -201,7 +201,7 @@ class Client(threading.Thread):
                 noticed = self._record.late if isinstance(error, TimeoutError) else self._record.anomalies
                 noticed.append(
                     f"client {self._number} at node {self._node.node_id}, which nobody had touched: "
-                    f"{error!r} after {time.monotonic() - sent_s:.1f} s, at {commands[answered]!r}"
+                    f"{error!r} after {time.monotonic() - sent_s:.1f} s, at {commands[answered]!r:.200}"
                 )
             self._close()
         else:

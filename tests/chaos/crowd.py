@@ -10,9 +10,10 @@ from tests.chaos.check import Run, asking
 from tests.chaos.clients import Client, Record
 from tests.chaos.collectors import Collector, Scribbler
 from tests.chaos.customers import AccountClient
+from tests.chaos.job_queue import ColdReader, JobQueue, QueueProducer, QueueWorker
 from tests.chaos.listeners import News, Publisher, Subscriber
 from tests.chaos.workers import Consumer, Jobs, Producer
-from tests.chaos.world import World
+from tests.chaos.world import BALLAST_KEY, World
 from tests.elements import Elements
 
 CUSTOMERS: Final = 4
@@ -20,6 +21,8 @@ COLLECTORS: Final = 3
 SCRIBBLERS: Final = 2
 PRODUCERS: Final = 2
 CONSUMERS: Final = 9
+QUEUE_PRODUCERS: Final = 2
+QUEUE_WORKERS: Final = 8
 SUBSCRIBERS: Final = 5
 END_S: Final = 30.0
 TAKEN_S: Final = 2.0
@@ -33,6 +36,7 @@ class Crowd:
         """The clients begin with `start`."""
         self._world = world
         self._accounts, self._elements, self._jobs, self._news = Accounts(), Elements(), Jobs(), News()
+        self._queue = JobQueue()
         numbers, record, think_s = count(), world.record, world.think_s
 
         def common() -> tuple[int, World, Record, int]:
@@ -45,8 +49,16 @@ class Crowd:
         self._writers += [Scribbler(*common(), think_s) for _ in range(SCRIBBLERS)]
         self._writers += [Producer(*common(), think_s, self._jobs) for _ in range(PRODUCERS)]
         self._writers.append(Publisher(*common(), think_s, self._news))
+        self._writers += [QueueProducer(*common(), think_s, self._queue) for _ in range(QUEUE_PRODUCERS)]
+        self._writers += [QueueWorker(*common(), self._queue) for _ in range(QUEUE_WORKERS)]
+        self._writers.append(ColdReader(*common(), [BALLAST_KEY % each for each in range(world.ballast)]))
         self._consumers = [Consumer(*common(), self._jobs) for _ in range(CONSUMERS)]
         self._subscribers = [Subscriber(*common(), self._news) for _ in range(SUBSCRIBERS)]
+
+    @property
+    def jobs_delivered(self) -> int:
+        """How many jobs the workers of the queue got."""
+        return len(self._queue.delivered)
 
     def start(self) -> None:
         """Let all clients begin."""
@@ -102,6 +114,11 @@ class Crowd:
         )
         taken = sum(map(len, self._jobs.taken.values()))
         yield "Each job of a list or stream goes to one waiting consumer", taken, self._jobs.check(run)
+        yield (
+            "No job of the queue with BLMOVE and LREM is lost or delivered twice",
+            self.jobs_delivered,
+            self._queue.check(run),
+        )
         received = sum(map(len, self._news.pieces))
         yield "All subscribers get the same messages in one order", received, self._news.check()
 

@@ -146,7 +146,7 @@ def little_room(world: World) -> None:
             with world.hurting(number):
                 for settings in ({"free_bytes_min": ALL_OF_A_DISK, "free_bytes_warn": ALL_OF_A_DISK}, {}):
                     world.stop(number)
-                    world.cluster.configure(number, storage=settings)
+                    world.configure(number, **settings)
                     world.relaunch(number)
                     world.pause(1, 4)
             world.eventually(lambda: world.writable(number), ROOM_S, f"node {number} has room")  # noqa: B023
@@ -174,13 +174,14 @@ def flipped_bit(world: World) -> None:
                 [byte] = file.read(1)
                 file.seek(place)
                 file.write(bytes([byte ^ 1 << world.rng.randrange(8)]))
-            world.cluster.launch(number)
-            world.pause(2, 6)
-            if world.cluster.nodes[number].alive:
-                world.cluster.kill(number)
-                world.cluster.wipe(number)
-            else:
-                world.note(f"node {number} refuses to start")
+            with world.damaging(number):
+                world.cluster.launch(number)
+                world.pause(2, 6)
+                if world.cluster.nodes[number].alive:
+                    world.cluster.kill(number)
+                    world.cluster.wipe(number)
+                else:
+                    world.note(f"node {number} refuses to start")
 
 
 @contextlib.contextmanager

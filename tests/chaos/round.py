@@ -8,11 +8,11 @@ import time
 from pathlib import Path
 from typing import Final
 
-from tests.chaos import check, faults
+from tests.chaos import check, faults, job_queue
 from tests.chaos.clients import TOTAL, Record
 from tests.chaos.crowd import Crowd
 from tests.chaos.results import Check, Latencies, Round
-from tests.chaos.world import BALLAST_BYTES, Plan, World
+from tests.chaos.world import BALLAST_BYTES, BALLAST_KEY, Plan, World
 from tests.simulation.all_types import DATABASES
 from tests.simulation.linearizability import Operation
 
@@ -26,6 +26,8 @@ SAME_S: Final = 20.0
 FADED_S: Final = 5.0
 """After this time, every key with a deadline has expired, so that states can be read one after another. The
 longest deadline is 2 s, and the log's time may run at half speed after a clock has jumped."""
+COUNT_S: Final = 3.0
+"""How often the evictions of the nodes are counted."""
 RSS_BYTES_MAX: Final = 400 << 20
 
 
@@ -75,8 +77,10 @@ def load(world: World) -> None:
     """Write data that makes the state large, before the first fault."""
     with world.cluster.client(1) as client, client.pipeline(transaction=False) as pipeline:
         for number in range(world.ballast):
-            pipeline.set(f"ballast:{number}", world.rng.randbytes(BALLAST_BYTES))
+            pipeline.set(BALLAST_KEY % number, world.rng.randbytes(BALLAST_BYTES))
         pipeline.execute()
+    with check.asking(world.serving()[0]) as ask:
+        job_queue.run_earlier_jobs(ask, world.plan.earlier_jobs)
 
 
 def hurt(world: World, seed: int, seconds: float) -> None:
@@ -98,8 +102,12 @@ def hurt(world: World, seed: int, seconds: float) -> None:
     for thread in threads:
         thread.start()
     ending_s = time.monotonic() + seconds
+    counted_s = time.monotonic()
     while time.monotonic() < ending_s and not world.over.wait(0.2):
         world.look_for_dead()
+        if time.monotonic() - counted_s > COUNT_S:
+            world.count_evictions()
+            counted_s = time.monotonic()
     world.over.set()
     for thread in threads:
         world.eventually(lambda: not thread.is_alive(), faults.JOIN_S, "the last fault ends")  # noqa: B023
@@ -125,6 +133,14 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
         record.anomalies += wrong
 
     world.eventually(lambda: same_place(world, members), SAME_S, "all nodes have applied the same")
+    world.count_evictions()
+    evicted_kib = sum(world.evicted_bytes.values()) >> 10
+    result.checks.append(Check("KiB that row caches evicted while the clients worked", evicted_kib, 0))
+    if world.evicts and not evicted_kib:
+        world.late("no row cache has evicted anything, so the round says nothing about caches")
+    with check.asking(world.serving()[0]) as ask:
+        for name, count, wrong in crowd.judge(ask):
+            checked(name, count, wrong)
     time.sleep(FADED_S)
     for database in (*DATABASES, 0):
         states = {number: check.contents(world.cluster.nodes[number], database) for number in members}
@@ -141,9 +157,6 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
     assert isinstance(total, bytes)
     checked("Each acknowledged INCR counts once", int(total), check.counted_once(record, int(total)))
     checked("MSET is seen as a whole or not at all", len(record.pairs), check.pairs_agree(record))
-    with check.asking(world.serving()[0]) as ask:
-        for name, count, wrong in crowd.judge(ask):
-            checked(name, count, wrong)
     most = max(world.cluster.rss_bytes(number) for number in members)
     if most > RSS_BYTES_MAX:
         world.anomaly(f"a node holds {most >> 20} MiB")
@@ -152,8 +165,17 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
     logs = {number: check.ugly_lines(world.cluster.log_text(number)) for number in world.cluster.nodes}
     wrong = [f"node {number} logged:\n{lines}" for number, found in logs.items() for lines in found]
     checked("No log has an internal error", len(logs), wrong)
+    wrong = [
+        f"node {number} logged: {line}"
+        for number in world.cluster.nodes
+        for line in check.divergences(
+            world.cluster.log_text(number), world.damaged_ids, world.damaged_lines[number]
+        )[:2]
+    ]
+    checked("No node has differed from the others, unless a fault damaged its files", len(logs), wrong)
     codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())
     print(f"  {codes}; {len(judged)} keys, {undecided} undecided; {most >> 20} MiB")
+    print(f"  {crowd.jobs_delivered} jobs of the queue; row caches evicted {evicted_kib} KiB")
     for said, count in sorted(world.said.items()):
         if not said.endswith(": OK"):
             print(f"  said {count} times: {said}")

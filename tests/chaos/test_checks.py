@@ -4,6 +4,8 @@ from typing import Any
 
 import pytest
 
+from tests.chaos.check import divergences, ugly_lines
+from tests.chaos.job_queue import WAITING, WORKING, JobQueue, text_of
 from tests.chaos.listeners import News
 from tests.chaos.workers import GROUP, MOVED, POPPED, STREAM, Jobs, production
 from tests.simulation.client import as_sent
@@ -82,3 +84,41 @@ def test_subscribers_must_get_the_same_messages(pieces: list[list[int]], correct
     news = News()
     news.pieces = pieces
     assert (news.check() == []) == correct
+
+
+@pytest.mark.parametrize(
+    ("known", "stored", "said"),
+    [
+        ({}, [], ""),
+        ({"made": 4, "delivered": 4, "perhaps_done": 4}, [], ""),
+        ({"made": 4}, [], "1 jobs lost: [4]"),
+        ({"delivered": 1}, [], "1 jobs delivered twice: [1]"),
+        ({"vanished": 2}, [], "1 jobs not in the list of their worker: [2]"),
+        ({"refused": 3}, [], "1 jobs refused but there: [3]"),
+        ({}, [text_of(1)], "1 jobs there after their LREM: [1]"),
+        ({}, [text_of(2)], "1 jobs there twice: [2]"),
+        ({}, [text_of(7)[:-1]], "1 jobs changed: [7]"),
+    ],
+)
+def test_each_mistake_of_the_job_queue_is_found(
+    office: Office, known: dict[str, int], stored: list[bytes], said: str
+) -> None:
+    queue = JobQueue()
+    queue.made, queue.delivered, queue.done = [1, 2, 3], [1, 2], [1]
+    office.run(b"RPUSH", WORKING % (1, 0), text_of(2))
+    office.run(b"RPUSH", WAITING, text_of(3), *stored)
+    for name, job in known.items():
+        getattr(queue, name).append(job)
+    assert "".join(queue.check(office.run)) == said
+
+
+def test_a_node_that_differed_is_found_unless_a_fault_damaged_it() -> None:
+    lines = [
+        "this node's fingerprint differs from that of the majority after entry 2",
+        "node 2's fingerprint differs from that of the majority",
+        "the data of node 3 differs from that of the majority after entry 9",
+    ]
+    text = "\n".join(["node 1 leads in term 2", *lines])
+    assert divergences(text, (), ()) == lines
+    assert divergences(text, {2}, {1}) == lines[2:]
+    assert ugly_lines("internal error in the command GET (KeyError)")

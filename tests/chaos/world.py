@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -26,7 +26,12 @@ from tests.process.eventually import eventually
 from tests.process.ports import LOOPBACK
 
 CUT_SOON: Final = {"compact_entries": 200, "keep_entries": 20}
+BALLAST_KEY: Final = b"ballast:%d"
 BALLAST_BYTES: Final = 5_000
+SMALL_STORE: Final = {"state_write_buffer_bytes": 1 << 20, "block_cache_bytes": 1 << 20}
+ROW_CACHE_BYTES: Final = (64 << 10, 128 << 10, 512 << 10)
+"""Each node has one of these sizes, so that nodes evict different rows."""
+COMPARE_S: Final = 20
 ASK_S: Final = 20.0
 REPAIR_S: Final = 10.0
 START_S: Final = 30.0
@@ -47,6 +52,8 @@ class Plan:
     """The election timeout. On a busy machine, a longer one lets a leader lead."""
     older: Path | None = None
     """The directory of another version of respraft, with which nodes begin."""
+    earlier_jobs: int = 0
+    """So many times a list grows past 4 KiB and is emptied before the clients begin."""
     slot_s: float = 1.0
     """Latencies are summed up for intervals of this length."""
 
@@ -70,14 +77,12 @@ class World:
             raft["read_mode"] = "lease"
         if plan.election_s != ELECTION_S:
             raft["election_timeout_ms"] = int(1000 * plan.election_s)
-        settings: Settings = {"raft": raft}
         self.size: Final = draw.choice((3, 3, 5))
         clients, think_s = draw.choice((4, 8, 32)), draw.choice((0.002, 0.02, 0.05))
         self.clients: Final = plan.clients or clients
         self.think_s: Final = plan.think_s or think_s
-        self.ballast: Final = draw.choice(
-            (0, 0, 3_000)
-        )  # Keys of some KB: states then take a while to travel.
+        self.ballast: Final = draw.choice((400, 400, 3_000))
+        """Keys of some KB. They do not fit into small caches. With many, a snapshot takes a while."""
         apart = draw.random() < 0.4
         self.clocks: Final = {
             number: directory / f"clock-{number}" for number in range(1, self.size + 1) if apart
@@ -85,9 +90,17 @@ class World:
         """Files that say how far the clocks of nodes are ahead."""
         for file in self.clocks.values():
             set_clock(file, draw.choice((0, 2, 4)))
+        small = seed % 5 < 4
+        storage = dict(SMALL_STORE) if small else {}
+        self.evicts: Final = small and plan.older is None
+        """Whether the row caches are small. Older releases do not have this setting."""
+        if plan.older is None:
+            storage["compare_interval_s"] = COMPARE_S
+        settings: Settings = {"raft": raft, "storage": storage}
         self.drawn: Final = (
             f"{self.size} nodes, {'a proxy between' if self.proxy else 'direct links'}, "
             f"{raft or 'default limits'}{', clocks apart' if apart else ''}, "
+            f"{'small' if small else 'default'} caches, "
             f"{self.clients} clients that pause for up to {1000 * self.think_s:.0f} ms, "
             f"{self.ballast * BALLAST_BYTES >> 20} MiB of data"
         )
@@ -100,6 +113,14 @@ class World:
             },
             between=(lambda node: self.proxy.open(node.peer_port)) if self.proxy else None,  # type: ignore[union-attr]
         )
+        self._row_caches: Final = {number: draw.choice(ROW_CACHE_BYTES) for number in self.cluster.nodes}
+        for number in self.cluster.nodes:
+            self.configure(number)
+        self.evicted_bytes: Final[dict[int, int]] = {}
+        """What row caches have evicted, by process."""
+        self.damaged_ids: Final[set[int]] = set()
+        self.damaged_lines: Final[dict[int, set[int]]] = defaultdict(set)
+        """See `damaging`."""
         self.members: Final = set(self.cluster.nodes)  # By number; those that clients may go to.
         self.ids: Final = {number: number for number in self.cluster.nodes}  # What Raft calls them.
         self.membership: Final = threading.Lock()
@@ -119,6 +140,22 @@ class World:
         if older is not None:
             environment |= {"PYTHONPATH": str(older), "PYTHONSAFEPATH": "1"}
         return environment
+
+    def configure(self, number: int, **storage: int) -> None:
+        """Write the configuration of a node, with its row cache and these keys of [storage]."""
+        if self.evicts:
+            storage["row_cache_bytes"] = self._row_caches.get(number, min(ROW_CACHE_BYTES))
+        self.cluster.configure(number, storage=storage)
+
+    def count_evictions(self) -> None:
+        """Note what the running nodes have evicted. A node forgets that when it ends."""
+        for number in sorted(self.members - self._busy):
+            with (
+                contextlib.suppress(redis.RedisError, OSError),
+                self.cluster.client(number, socket_timeout=2.0, socket_connect_timeout=2.0) as client,
+            ):
+                info = client.info()
+                self.evicted_bytes[info["process_id"]] = info.get("row_cache_evicted_bytes", 0)
 
     # For clients.
 
@@ -182,6 +219,16 @@ class World:
             for number in numbers:
                 self._last_hurt[number] = next(self._times_hurt)
                 self._hurt[number] -= 1
+
+    @contextmanager
+    def damaging(self, number: int) -> Iterator[None]:
+        """Excuse that a node differs from the others meanwhile. It gets another id afterwards."""
+        self.damaged_ids.add(self.ids[number])
+        first = self.cluster.log_text(number).count("\n")
+        try:
+            yield
+        finally:
+            self.damaged_lines[number].update(range(first, self.cluster.log_text(number).count("\n")))
 
     def stop(self, number: int) -> None:
         """SIGTERM, which ends within a time and well."""
@@ -323,7 +370,9 @@ class World:
     def newcomer(self) -> int:
         """Launch one more node, which belongs to nothing yet."""
         number = max(self.cluster.nodes) + 1
-        self.cluster.newcomer(number)
+        self.cluster.newcomer(
+            number, storage={"row_cache_bytes": min(ROW_CACHE_BYTES)} if self.evicts else {}
+        )
         return number
 
     def anomaly(self, text: str) -> None:
