@@ -12,7 +12,8 @@ from respraft.commands.context import Context
 from respraft.commands.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.commands.effects import SETTINGS_CHANGED
 from respraft.commands.numbers import INT64_MAX, parse_int64
-from respraft.resp.errors import ReplyError
+from respraft.keyspace.settings import DEFAULTS
+from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
 INT32_MAX: Final = (1 << 31) - 1
@@ -65,10 +66,14 @@ _SIZE_TEXT: Final = re.compile(rb"([0-9]{0,127})([a-z]*)", re.IGNORECASE)
 def config_set(ctx: Context, args: Args) -> SimpleString:
     """Change replicated settings. Their names are those of `REPLICATED`.
 
-    The server has checked the values. So other commands must not call this one.
+    The server has checked the values. So other commands must not call this one. The state keeps known names
+    and integers only, and these can always be loaded.
     """
-    for name, value in zip(args[2::2], args[3::2], strict=True):
-        ctx.data.settings.change(name.decode("ascii"), parse_int64(value))
+    for word, value in zip(args[2::2], args[3::2], strict=True):
+        name = quoted(word)
+        if name not in DEFAULTS:
+            raise refused(name, "there is no such replicated setting")
+        ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
     return OK
 

@@ -1,7 +1,11 @@
 """Replicated settings: values are in the form that Redis would choose, however they are stored here."""
 
+from random import Random
+
 import pytest
 
+from respraft.commands.settings import REPLICATED
+from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace
 
 FIELDS = " ".join(f"{number} {number}" for number in range(600))
@@ -53,3 +57,18 @@ def test_a_read_or_a_removal_does_not_look_at_a_new_limit(keyspace: Keyspace) ->
     assert keyspace("OBJECT ENCODING k") == b"listpack"
     keyspace("HSET k 6 0")
     assert keyspace("OBJECT ENCODING k") == b"hashtable"
+
+
+def test_made_up_settings_are_refused_or_loaded_as_they_were_set(keyspace: Keyspace) -> None:
+    rng, wanted = Random(0), keyspace.machine.settings()
+    odd = [b"", b" ", b"\n", b"a b", b"1 2", b"1\n", b"\xff", b"(", b'"', b"_journal", b"1_0", b"+1"]
+    names = [*(name.encode() for name in REPLICATED), b"hll_sparse_max_bytes", *odd]
+    numbers = [b"%d" % number for number in (0, 1, -5, 1 << 31, (1 << 63) - 1)]
+    for _ in range(300):
+        pairs = [(rng.choice(names), rng.choice(numbers * 8 + odd)) for _ in range(rng.randint(1, 2))]
+        reply = keyspace.apply([b"CONFIG", b"SET", *[word for pair in pairs for word in pair]])
+        if reply == OK:
+            wanted |= {name.decode(): int(value) for name, value in pairs}
+        assert "internal" not in str(reply)
+        keyspace.restart()
+        assert keyspace.machine.settings() == wanted
