@@ -171,6 +171,11 @@ class Execution:
         self._run_writes(writes, revision, done, len(commands), replies)
         return replies
 
+    def entry_load(self) -> float:
+        """Return what the writes of the last entry have used. With more than 1, an entry ends early."""
+        context = self._context
+        return 1 - min(context.entry_work_left / ENTRY_WORK_MAX, context.entry_bytes_left / ENTRY_BYTES_MAX)
+
     def expire(self, index: int, time_ms: int, keys_max: int) -> int:
         """Delete up to `keys_max` expired keys and fields of hashes. The commands of the entry have run.
 

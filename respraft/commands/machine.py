@@ -64,6 +64,7 @@ class KeyspaceMachine:
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max
         self._commands = 0  # Of the entry that is being applied.
+        self._run_load = 0.0  # The sum of `Execution.entry_load` since the last commit.
         self._wanted_effects = 0
         self._level = 1
         self._receivers: Callable[[int, bytes], int] = no_receivers
@@ -130,6 +131,7 @@ class KeyspaceMachine:
         replies = self._execution.apply(index, time_ms, commands, databases, reads)
         self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
+        self._run_load += self._execution.entry_load()
         return replies
 
     def checksum(self, replies: list[Reply], value: int) -> int:
@@ -148,6 +150,13 @@ class KeyspaceMachine:
         self.expired_keys += count
         return count
 
+    def run_is_full(self) -> bool:
+        """Tell whether the run has changed more than may gather, or done the work of a full entry.
+
+        A node that is behind gets thousands of entries at once, and each of them may copy a large value.
+        """
+        return self._run_load >= 1 or self._keyspace.is_overfull()
+
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds (`effects.py`) from now on, and no others."""
         self._wanted_effects = kinds
@@ -155,6 +164,7 @@ class KeyspaceMachine:
 
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
+        self._run_load = 0.0
         if self._has_old_rows and self._level >= CONVERSION_LEVEL:
             effects = self._execution.take_effects()
             self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})

@@ -197,9 +197,13 @@ class Keyspace:
             # that is almost full is not weighed again and again.
             tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
             self._due = self._due or tally.changed_bytes >= most * 3 // 4
-        self._full = self._due and tally.changed_bytes >= GATHERED_WHILE_BUSY * most
+        self._full = self._due and self.is_overfull()
         self.takes_more()
         self.trim()
+
+    def is_overfull(self) -> bool:
+        """Tell whether more changes have gathered than may wait for a busy store."""
+        return self._tally.changed_bytes >= GATHERED_WHILE_BUSY * self._changed_bytes_max
 
     def takes_more(self) -> bool:
         """Tell whether more may be changed now. False: enough has gathered, and the store is still busy."""

@@ -136,6 +136,10 @@ class UserMachine(Machine):
         self._index = index
         return 0
 
+    def run_is_full(self) -> bool:
+        """Return False: the size of the commands bounds a run."""
+        return False
+
     def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:
         self._meta.update(meta)
         if self._journal_bytes > self._journal_bytes_max and not self._try_snapshot():

@@ -299,7 +299,8 @@ class RaftLog:
             self._shrink_cache()
 
     def take_committed(self, bytes_max: int) -> list[Entry]:
-        """Return the next entries that are committed and durable here. Each entry is returned once.
+        """Return the next entries that are committed and durable here. Each entry is returned once,
+        unless it is handed back.
 
         Stops before the state machine would see more than `bytes_max`, but returns at least one entry.
         """
@@ -331,6 +332,10 @@ class RaftLog:
             f"entry {index} was applied twice or never handed out"
         )
         self.applied_index = index
+
+    def hand_back(self) -> None:
+        """Note that the state machine has stopped early. `take_committed()` returns the rest again."""
+        self.handed_index = self.applied_index
 
     def go_over(self, index: Index) -> None:
         """Note that another state has replaced the present one. It contains all entries up to `index`."""

@@ -111,7 +111,7 @@ class Applier:
     def apply(
         self, entries: Sequence[Entry], now_ms: float, samples: Samples
     ) -> tuple[list[Answer], Sequence[Effect]]:
-        """Apply the entries of a turn.
+        """Apply the entries of a turn, or the first ones if they are much work. `index` shows how many.
 
         Args:
             entries: The next entries after `index`. They are committed, and durable on this node.
@@ -133,6 +133,8 @@ class Applier:
                 answers += more_answers
                 effects += more_effects
                 start = end
+                if self.index < entry.index:
+                    break
             if compares and self.compare is not None:
                 self.compare(entry.index)
         return answers, effects
@@ -157,6 +159,9 @@ class Applier:
                     answers += self._apply_payload(entry, now_ms, samples)
                 self.machine.expire(entry.index, entry.time_ms)
                 self.fingerprints.entry_applied()
+                last = entry
+                if self.machine.run_is_full():
+                    break
         except Exception as error:
             step = activity.step
             if step is not None and step.can_be_skipped:
@@ -164,7 +169,6 @@ class Applier:
             raise
         finally:
             activity.end()
-        last = entries[-1]
         meta[META_APPLIED] = encode_applied(last.index, last.term, last.time_ms)
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:

@@ -97,6 +97,11 @@ class Machine(Protocol):
         """
         ...
 
+    def run_is_full(self) -> bool:
+        """Return whether the entries since the last `commit` have taken so much memory or time that the run
+        ends here. This may differ between nodes."""
+        ...
+
     def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:
         """End a run: all changes since the last commit, and `meta`, belong together.
 

@@ -490,11 +490,16 @@ class Replica:
         self._loading = self._core.commit_index - self._applier.index > LOADING_ENTRIES
 
     def _apply(self, entries: list[Entry]) -> None:
+        """Apply entries. Remove those from the list that have to wait for another turn."""
         applier = self._applier
         session = self._origin.session
         answers, self._effects = applier.apply(entries, self._now_ms, self.samples)
         self._answers += answers
         self._core.applied(applier.index)
+        if applier.index < entries[-1].index:
+            del entries[applier.index + 1 - entries[0].index :]
+            self._core.log.hand_back()
+            self._again = True
         self.snapshots.applied(entries)
         if self._origin.session != session or self._origin.can_go:
             self._again = True  # Waiting batches can leave now.
