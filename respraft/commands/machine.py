@@ -4,6 +4,7 @@ Commands are run by `execution.py`. Their changes lie in `keyspace/`. This modul
 expired keys.
 """
 
+import logging
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
@@ -33,6 +34,8 @@ EXPIRED_KEYS_MAX: Final = 200
 EXPIRED_KEYS_BESIDES: Final = 20
 """Expired keys that an entry with commands removes at most, plus two for each command. So expired keys
 become fewer under every load, and the store keeps up."""
+
+_log: Final = logging.getLogger("respraft.commands")
 
 
 class KeyspaceMachine:
@@ -80,6 +83,8 @@ class KeyspaceMachine:
         self._keyspace = Keyspace(
             store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
         )
+        for name in self.unreadable_settings:
+            _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._execution = Execution(self._keyspace, self._lookup, self._rng, self.meter)
         self._stocks = Stocks(self._keyspace, self._rng)
         self._execution.want_effects(self._wanted_effects)
@@ -253,6 +258,11 @@ class KeyspaceMachine:
     def sizes(self) -> dict[int, tuple[int, int]]:
         """Return, for each database that is not empty, how many keys it has and how many have a deadline."""
         return self._keyspace.sizes()
+
+    @property
+    def unreadable_settings(self) -> list[str]:
+        """Return the names of the stored settings that could not be loaded."""
+        return self._keyspace.settings.unreadable
 
     def settings(self) -> dict[str, int]:
         """Return the replicated settings."""

@@ -7,6 +7,7 @@ value changes by itself.
 They do not decide how a value is stored here. For that, each type has limits of its own.
 """
 
+import re
 from typing import Final
 
 from respraft.keyspace.rows import Journal, Tally
@@ -28,6 +29,8 @@ DEFAULTS: Final = {
 """The settings with their defaults. All but those for RAFT.WATCH and key events are those of Redis 7.0. The
 state has only what differs from the defaults. So a release that changes a default also needs a new feature
 level."""
+
+_INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 
 
 class Settings:
@@ -64,9 +67,17 @@ class Settings:
         """
         self._tally = tally
         self._journal = journal
-        changed = [line.split() for line in stored.decode("ascii").splitlines()]
-        for name, value in (DEFAULTS | {name: int(value) for name, value in changed}).items():
-            self.store(name, value)
+        self.unreadable: list[str] = []
+        """The names of the stored settings that could not be loaded. They have their defaults."""
+        for name, default in DEFAULTS.items():
+            self.store(name, default)
+        for line in stored.splitlines():
+            word, _, value = line.partition(b" ")
+            name = word.decode("latin-1")
+            if name in DEFAULTS and _INTEGER.fullmatch(value):
+                self.store(name, int(value))
+            else:
+                self.unreadable.append(name)
 
     def values(self) -> dict[str, int]:
         """Return all settings under Redis's names."""
@@ -77,6 +88,7 @@ class Settings:
         self._tally.check_writable()
         self._journal.append(_Changed(self, name, getattr(self, _attribute(name))))
         self.store(name, value)
+        self.unreadable = [each for each in self.unreadable if each != name]
 
     def store(self, name: str, value: int) -> None:
         """Give a setting another value. This cannot be undone."""

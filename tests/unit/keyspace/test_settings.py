@@ -43,3 +43,12 @@ def test_undo_takes_changes_back() -> None:
 
 def test_what_has_its_default_is_not_stored() -> None:
     assert Settings(b"", [], Tally()).encode() == b""
+
+
+def test_a_setting_that_cannot_be_loaded_has_its_default_until_it_is_set() -> None:
+    stored = b"hll-sparse-max-bytes 1 2\nset-max-intset-entries 3\n\xff 4\n"
+    settings = Settings(stored, [], Tally())
+    assert settings.values() == DEFAULTS | {"set-max-intset-entries": 3}
+    assert settings.unreadable == ["hll-sparse-max-bytes", "\xff"]
+    settings.change("hll-sparse-max-bytes", 5)
+    assert settings.unreadable == ["\xff"]
