@@ -54,6 +54,7 @@ MODULES: Final = (
     "respraft/keyspace/packed.py",
     "respraft/keyspace/ranks.py",
     "respraft/keyspace/record.py",
+    "respraft/keyspace/removals.py",
     "respraft/keyspace/rows.py",
     "respraft/keyspace/scores.py",
     "respraft/keyspace/scripts.py",

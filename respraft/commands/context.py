@@ -455,6 +455,7 @@ class Context:
         for data in databases if database is None else (databases[database],):
             if data.count:
                 data.clear()
+                data.removals.note_all(data.number, self.revision)
 
     def _store(self, key: bytes, kind: int, deadline: int, value: bytes, reference: bytes) -> None:
         record = encode_record(kind, deadline, self.revision, value, reference)

@@ -41,6 +41,7 @@ from respraft.commands.limits import (
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
     READ_WORK_MAX,
+    REVISIONS_LEVEL,
     TRANSACTION_WORK_MAX,
     WORK_LEVEL,
     WRITE_WORK_MAX,
@@ -202,6 +203,7 @@ class Execution:
     def use_level(self, level: int) -> None:
         """See `Context.level`."""
         self._context.level = self.users.level = level
+        self._keyspace.removals.active = level >= REVISIONS_LEVEL
 
     def take_effects(self) -> list[Any]:
         """Return the effects since the last call."""
@@ -273,6 +275,7 @@ class Execution:
         ends = calls.ends
         if ends[position] == PUSHES and position + 1 < end:
             self._activity.command(calls.definitions[position].name)
+            self._context.revision = revision + position
             answers = calls.pass_on(self._context, self._keyspace, position)
             if answers:
                 replies += answers

@@ -55,4 +55,4 @@ all nodes of a cluster must give the same one, because a script can store it."""
 
 REVISIONS_LEVEL: Final = 3
 """The feature level from which SWAPDB, APPEND of nothing and the end of a hash field's TTL change the
-revision of a key at once (`revisions.py`)."""
+revision of a key at once (`revisions.py`), and from which deleted keys are noted (`keyspace/removals.py`)."""

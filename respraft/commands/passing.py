@@ -66,6 +66,8 @@ def pass_on(
         or written_bytes > ENTRY_BYTES_MAX
     ):
         return []
+    keyspace.removals.note(ctx.data.number, key, ctx.revision)
+    keyspace.journal.clear()
     keyspace.written_bytes = written_bytes
     ctx.entry_work_left -= push_work + pop_work
     ctx.entry_bytes_left -= record_bytes

@@ -19,7 +19,7 @@ from respraft.commands.documentation import argument, own_command
 from respraft.commands.effects import PLACE_BITS
 from respraft.commands.limits import REVISIONS_LEVEL
 from respraft.commands.numbers import parse_int64
-from respraft.keyspace.record import parts_deadline_of
+from respraft.keyspace.record import parts_deadline_of, revision_in
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 
@@ -37,8 +37,18 @@ def revision_of(ctx: Context, key: bytes) -> int:
 
 
 def has_revision(ctx: Context, key: bytes, expected: int) -> bool:
-    """Tell whether a key has not changed since it had a revision."""
-    return _holds(ctx, key, expected, revision_of(ctx, key))
+    """Tell whether a watched key has not changed. `expected` is `Watched.revision`."""
+    found = revision_of(ctx, key)
+    if expected >= 0 or ctx.level < REVISIONS_LEVEL:
+        return _holds(ctx, key, expected, found)
+    since, data = -expected, ctx.data
+    expired = data.get(key)
+    return not (
+        found
+        or (expired is not None and revision_in(expired) >= since)
+        or ctx.swap_revision() >= since
+        or data.removals.may_have_existed(data.number, key, since)
+    )
 
 
 def _holds(ctx: Context, key: bytes, expected: int, found: int) -> bool:

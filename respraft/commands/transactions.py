@@ -27,7 +27,8 @@ class Watched(NamedTuple):
     database: int
     key: bytes
     revision: int
-    """0: the key was absent."""
+    """0: the key was absent. Negative, from level 3: it was absent, and must not have existed at the
+    revision `-revision` or later."""
 
 
 class Transaction(NamedTuple):

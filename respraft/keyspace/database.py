@@ -46,8 +46,10 @@ from respraft.keyspace.record import (
     prefix_of,
     refer,
     reference_of,
+    revision_in,
     without_place,
 )
+from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally
 from respraft.keyspace.settings import Settings
 from respraft.storage.state_interface import StateStore
@@ -147,6 +149,7 @@ class Database:
         "number",
         "on_put",
         "records",
+        "removals",
         "settings",
         "values",
     )
@@ -160,6 +163,7 @@ class Database:
         next_number: Callable[[], int],
         settings: Settings,
         budget: Budget,
+        removals: Removals,
     ) -> None:
         """Open a database.
 
@@ -171,6 +175,7 @@ class Database:
             next_number: Returns a number for the rows of a large value. No number comes twice.
             settings: For the values. All databases have the same.
             budget: Gets the charges for rows.
+            removals: Gets the keys that `put` deletes. All databases have the same.
         """
         self._store = store
         self._tally = tally
@@ -179,6 +184,7 @@ class Database:
         self.number = number
         self.settings = settings
         self.budget = budget
+        self.removals = removals
         self.records = self._rows(RECORDS)
         """By key."""
         self.deadlines = self._rows(EXPIRY)
@@ -233,6 +239,7 @@ class Database:
             if old is None:
                 return
             self.records.delete(key)
+            self.removals.note(self.number, key, revision_in(old))
         else:
             self.records.put(key, record)
             self._tally.written_bytes += len(record)

@@ -33,6 +33,7 @@ from respraft.keyspace.record import (
     USERS,
     prefix_of,
 )
+from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally, end_of
 from respraft.keyspace.scripts import Scripts
 from respraft.keyspace.settings import Settings
@@ -64,6 +65,7 @@ but each one that is not compacted yet makes reads slower."""
 
 META_NUMBER: Final = b"keyspace/number"
 META_DATABASES: Final = b"keyspace/databases"
+META_REMOVALS: Final = b"keyspace/removals"
 META_SWAPS: Final = b"keyspace/swaps"
 META_SETTINGS: Final = b"keyspace/settings"
 
@@ -112,6 +114,7 @@ class Keyspace:
         self.number = int.from_bytes(self.meta(META_NUMBER) or b"", "big")
         """Of the last row of a large value. It is a part of the state."""
         self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
+        self.removals = Removals(self.meta(META_REMOVALS) or b"", self.journal)
         self._by_number = [
             Database(
                 store,
@@ -121,6 +124,7 @@ class Keyspace:
                 self._next_number,
                 self.settings,
                 self.budget if number < DATABASES else Budget(),
+                self.removals,
             )
             for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES)
         ]
@@ -168,6 +172,8 @@ class Keyspace:
             if database.first_deadline <= time_ms and most > 0:
                 self._uncommitted = True
                 keys, hashes = database.expire(time_ms, most)
+                for key in keys:  # Their records were not read, so their revisions are not known.
+                    self.removals.note(database.number, key, revision)
                 part.keys.extend(keys)
                 part.hashes.extend(hashes)
                 most -= len(keys)
@@ -318,6 +324,8 @@ class Keyspace:
         self._meta[META_DATABASES] = bytes([database.number for database in self.databases])
         if any(self.swap_revisions):  # Earlier feature levels have no such row.
             self._meta[META_SWAPS] = b"".join([each.to_bytes(8, "big") for each in self.swap_revisions])
+        if removals := self.removals.encode():
+            self._meta[META_REMOVALS] = removals
         self._meta[META_SETTINGS] = self.settings.encode()
         besides: dict[bytes, bytes | None] = {META + name: value for name, value in self._meta.items()}
         cleared: list[tuple[bytes, bytes]] = []

@@ -170,6 +170,11 @@ def type_of(stored: bytes) -> int:
     return stored[0] & _TYPE
 
 
+def revision_in(stored: bytes) -> int:
+    """Return the revision of a record."""
+    return int.from_bytes(stored[1:VALUE_AT], "big")
+
+
 def deadline_of(stored: bytes) -> int:
     """Return the deadline of a record, or NO_DEADLINE."""
     if stored[0] & HAS_DEADLINE:

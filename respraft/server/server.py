@@ -18,6 +18,8 @@ from functools import partial
 from typing import Any, Final
 
 from respraft.commands.definition import Definition
+from respraft.commands.effects import PLACE_BITS
+from respraft.commands.limits import REVISIONS_LEVEL
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.meter import Usage
 from respraft.commands.scripting import ScriptUsage
@@ -346,6 +348,12 @@ class Server(Connections):
     def when_all_know(self, reply: Reply) -> Reply | Deferred:
         """Return a reply when all connected nodes have applied what this node has applied."""
         return self.copies.wait_for_all(reply)
+
+    def settle_watch(self, client: ClientView) -> Deferred:
+        """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
+        if self.replica.allows(REVISIONS_LEVEL):
+            client.watch.unseen = self.replica.applied_index + 1 << PLACE_BITS
+        return self.effects.when_delivered()
 
     def unwatch(self, client: ClientView) -> None:
         """Forget the keys that a client watches."""

@@ -3,6 +3,8 @@
 WATCH reads the revisions of its keys. The transaction takes these along into the log, where every node
 compares them. Revision 0 means that a key was absent. A key that comes and goes again has revision 0 again.
 So the server tells a connection when something happens to an absent key that it watches (`watching.py`).
+Effects cover the log up to the arrival of EXEC. The transaction has the rest checked in the log
+(`keyspace/removals.py`).
 """
 
 from contextlib import suppress
@@ -131,14 +133,16 @@ class Transaction:
 class Watch:
     """The keys that a connection watches."""
 
-    __slots__ = ("changed", "revisions")
+    __slots__ = ("changed", "revisions", "unseen")
 
     def __init__(self) -> None:
         self.revisions: dict[tuple[int, bytes], int] = {}
         """The revision that each key had at WATCH, by database and key."""
         self.changed = False
         """Something has happened to a key that was absent."""
+        self.unseen = 0
+        """The first revision that `changed` does not cover. 0: the log cannot check the later ones."""
 
     def watched(self) -> list[Watched]:
         """Return the keys in the form that a transaction takes along."""
-        return [Watched(database, key, revision) for (database, key), revision in self.revisions.items()]
+        return [Watched(*name, revision or -self.unseen) for name, revision in self.revisions.items()]

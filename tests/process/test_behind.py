@@ -43,3 +43,20 @@ def test_no_message_overtakes_the_reply_to_exec(steady_cluster: Cluster, connect
         eventually(lambda: client.publish("news", "text"))
     assert connection.read() == [[b"subscribe", b"news", 1], 0]
     assert connection.read() == [b"message", b"news", b"text"]
+
+
+def test_exec_fails_if_an_absent_key_comes_and_goes_while_exec_is_under_way(
+    steady_cluster: Cluster, connection: Connection
+) -> None:
+    """Two clients count. One holds a lock for the time of its transaction, and the other watches the lock."""
+    counted = 0
+    with steady_cluster.client(steady_cluster.leader()) as client:
+        client.set("count", 0)
+        for _ in range(30):
+            connection.send("WATCH lock | GET count")
+            _, count = connection.read(), int(connection.read())
+            connection.send(f"MULTI | SET count {count + 1} | EXEC")
+            client.pipeline().set("lock", 1).incr("count").delete("lock").execute()
+            replies = [connection.read() for _ in range(3)]
+            counted += 1 if replies[-1] is None else 2
+            assert client.get("count") == b"%d" % counted

@@ -72,7 +72,7 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     if 0 not in client.watch.revisions.values():
         return run(OK)
     # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
-    return _after(Ask(lambda _replies: server.effects.when_delivered()), run)
+    return _after(Ask(lambda _replies: server.settle_watch(client)), run)
 
 
 def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:

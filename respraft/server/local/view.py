@@ -394,6 +394,10 @@ class ServerView(Protocol):
         """Delivers the effects of commands."""
         ...
 
+    def settle_watch(self, client: ClientView) -> Deferred:
+        """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
+        ...
+
     def unwatch(self, client: ClientView) -> None:
         """Forget the keys that a client watches."""
         ...

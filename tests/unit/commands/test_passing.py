@@ -13,7 +13,7 @@ from respraft.columns import ALIKE_MIN
 from respraft.commands.definition import Args
 from respraft.commands.effect import KeyEffect
 from respraft.commands.effects import ALL_EFFECTS, LIST_EVENT
-from respraft.commands.limits import WORK_LEVEL
+from respraft.commands.limits import REVISIONS_LEVEL, WORK_LEVEL
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
 from respraft.keyspace.lists import CHUNK_BYTES_MAX
@@ -62,7 +62,7 @@ def run(
 entries = st.lists(st.lists(command, min_size=1, max_size=8), max_size=3)
 
 
-@given(entries, st.sampled_from([0, 3]), st.sampled_from([1, WORK_LEVEL]))
+@given(entries, st.sampled_from([0, 3]), st.sampled_from([1, WORK_LEVEL, REVISIONS_LEVEL]))
 def test_replies_and_state_do_not_depend_on_it(entries: list[list[Args]], database: int, level: int) -> None:
     replies, _, digest = run(entries, database, level, one_by_one=False)
     others, _, other_digest = run(entries, database, level, one_by_one=True)

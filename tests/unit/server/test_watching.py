@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from respraft.commands.effects import PLACE_BITS
 from respraft.commands.limits import REVISIONS_LEVEL
-from respraft.commands.transactions import encode_transaction
+from respraft.commands.transactions import Watched, encode_transaction
 from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.effects import EffectQueue
 from respraft.server.transaction import Watch
@@ -156,6 +156,64 @@ def test_a_write_that_leaves_the_same_value_aborts(line: str) -> None:
     assert watcher.aborts() and keyspace("GET k") == b"1"
 
 
+def aborts_in_the_log(keyspace: Keyspace, since: int) -> bool:
+    """Run a transaction that watches the absent key `k`. Its node has seen no effect from a revision on."""
+    command = encode_transaction([], [], [Watched(0, b"k", -since)])
+    reply = keyspace.apply(command)
+    assert keyspace.machine.read([(0, command)], keyspace.now_ms, keyspace.now_ms) == [reply]
+    return reply is NULL_ARRAY
+
+
+def next_revision(keyspace: Keyspace) -> int:
+    keyspace("SET mark 1")
+    return keyspace("RAFT.REVISION mark") + (1 << PLACE_BITS)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["SET k v"],
+        ["SET k v", "DEL k"],
+        ["SET k v", "RENAME k other"],
+        ["SET k v", "MOVE k 1"],
+        ["SET k v", "FLUSHDB"],
+        ["SET k v", "FLUSHALL"],
+        ["SET k v", "SWAPDB 0 1"],
+        ["SET k v PX 1"],
+        ["HSET k f v", "HPEXPIRE k 1 FIELDS 1 f"],
+        ["LPUSH k v", "BRPOP k 0"],
+    ],
+)
+@pytest.mark.parametrize("removes_expired", [True, False])
+def test_the_log_sees_a_key_that_comes_while_exec_is_under_way(
+    lines: list[str], removes_expired: bool
+) -> None:
+    keyspace = new_keyspace()
+    keyspace.machine.want_effects(0)  # So a push and its pop need not store the list.
+    since = next_revision(keyspace)
+    keyspace.apply_all([line.encode().split() for line in lines])
+    keyspace.now_ms += 1
+    if removes_expired:
+        keyspace.machine.expire(since >> PLACE_BITS, keyspace.now_ms)
+        keyspace.machine.commit({})
+    keyspace.restart()
+    assert aborts_in_the_log(keyspace, since)
+    keyspace("DEL k")
+    assert not aborts_in_the_log(keyspace, next_revision(keyspace))
+
+
+def test_other_deletions_do_not_abort_exec_that_is_under_way() -> None:
+    keyspace, old = new_keyspace(), [b"%d" % number for number in range(20_000)]
+    keyspace.apply_all([[b"SET", key, b"v"] for key in old])
+    since = next_revision(keyspace)
+    assert keyspace.apply([b"DEL", *old]) == len(old)
+    transaction(keyspace, [(0, "SET other v"), (0, "DEL other"), (1, "SET k v"), (1, "DEL k")])
+    transaction(keyspace, [(1, "SET k v"), (1, "FLUSHDB"), (1, "SWAPDB 1 2")])
+    undone = [(0, "SET k v"), (0, "DEL k"), *[(0, "DEL" + " k" * 90_000)] * 3]
+    assert "too much work" in str(transaction(keyspace, undone))
+    assert not aborts_in_the_log(keyspace, since)
+
+
 def test_a_swapdb_that_is_undone_changes_no_revision() -> None:
     keyspace = new_keyspace()
     keyspace("SET k v")
@@ -175,8 +233,9 @@ def test_entries_of_level_2_keep_their_results() -> None:
     keyspace.now_ms += 10
     assert [keyspace("RAFT.REVISION k"), keyspace("RAFT.REVISION h")] == revisions
     assert keyspace(f"RAFT.IF h {revisions[1]} SET x 1") == OK
+    keyspace("DEL k")
     keyspace.restart()
-    assert keyspace.machine.meta(b"keyspace/swaps") is None
+    assert keyspace.machine.meta(b"keyspace/swaps") is keyspace.machine.meta(b"keyspace/removals") is None
 
 
 @pytest.mark.parametrize("fields", [3, 1000])

@@ -373,6 +373,9 @@ class FakeServer:
     def watch(self, _client: ClientView, _keys: Sequence[bytes]) -> Ask:
         return Ask(lambda _replies: OK)
 
+    def settle_watch(self, _client: ClientView) -> Deferred:
+        return self.effects.when_delivered()
+
     def unwatch(self, client: ClientView) -> None:
         client.watch = Watch()
 
