@@ -186,6 +186,5 @@ MALFORMED: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_mal
 def refusal_of(error: Exception) -> ReplyError:
     """Return the reply for a command that raised an exception: the same text on every node."""
     if isinstance(error, ReplyError):
-        error.__traceback__ = error.__context__ = None  # Their frames would keep all that the command read.
-        return error
+        return error.caught()
     return ReplyError("ERR", f"internal error ({type(error).__name__}); nothing was changed")

@@ -57,7 +57,7 @@ def once(ctx: Context, args: Args) -> Reply:
     try:
         reply: Reply = ctx.call_any(args[3:])
     except ReplyError as limit:
-        reply = limit
+        reply = limit.caught()
     ctx.executed.add(client, sequence, _stored(reply), ctx.revision)
     return reply
 

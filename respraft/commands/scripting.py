@@ -416,7 +416,7 @@ def _select(ctx: Context, args: Args) -> Reply:
     try:
         ctx.use(parse_database(args[1]))
     except ReplyError as error:
-        return error
+        return error.caught()
     return OK
 
 

@@ -89,7 +89,7 @@ def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
         try:
             replies.append(increment(context, key, 1))
         except ReplyError as error:  # `increment` has changed nothing.
-            replies.append(error)
+            replies.append(error.caught())
         context.revision += context.step
     return replies
 

@@ -26,6 +26,15 @@ class ReplyError(Exception):
         self.code: Final = code
         self.text: Final = text
 
+    def caught(self) -> "ReplyError":
+        """Return an error that was raised as a reply to keep.
+
+        Its traceback has frames that refer to the reply again. This cycle would keep the request, and all
+        that the command has read, until the next garbage collection.
+        """
+        self.__traceback__ = self.__context__ = self.__cause__ = None
+        return self
+
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, ReplyError):
             return NotImplemented

@@ -378,7 +378,7 @@ class State:
             assert self._host is not None
             reply = self._host.call(list(args) or self._take_parts())
         except ReplyError as error:
-            reply = error
+            reply = error.caught()
         kind = type(reply)
         if kind is bytes:
             return reply if self._takes(reply, ROOM_BYTES) else _NO_MEMORY

@@ -390,8 +390,6 @@ class ClientConnection(ClientSocket):
         if isinstance(reply, Deferred):
             self._await(reply)
             return None
-        if isinstance(reply, ReplyError):  # See `local.execute`. Commands that wait raise errors, too.
-            reply.__traceback__ = reply.__context__ = None
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
     def _await(self, reply: Deferred) -> None:

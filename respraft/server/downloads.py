@@ -114,7 +114,7 @@ class Downloads:
             try:
                 reply.resolve(await work())
             except ReplyError as error:
-                reply.resolve(error)
+                reply.resolve(error.caught())
             except (SnapshotFailed, StorageFailed, OSError) as error:
                 _log.warning("a backup failed: %s", error)
                 reply.resolve(ReplyError("ERR", f"the node cannot read its state: {error}"))

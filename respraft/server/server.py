@@ -282,7 +282,7 @@ class Server(Connections):
         try:
             return self.waiting.wait(client, client.database, definition, args)
         except ReplyError as error:
-            return error
+            return error.caught()
 
     def withdraw(self, client: Client) -> bool:
         """Drop the group of a client, unless it may have been executed. Tell whether writes were dropped."""

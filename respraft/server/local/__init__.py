@@ -112,9 +112,7 @@ def execute(
             function(None, args) if definition.kind is Kind.ANYWHERE else function(server, client, args)
         )
     except ReplyError as error:
-        # Their frames refer to the reply, so they would keep the request until the next garbage collection.
-        error.__traceback__ = error.__context__ = None
-        reply = error
+        reply = error.caught()
     if not _runs_later(definition, reply):
         slow_log.count_local(client, definition, args, start_s)
         slow_log.meter.count_failure(definition, reply)

@@ -156,7 +156,7 @@ def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names)
             try:
                 server.subscriptions.subscribe(client, names, name)
             except ReplyError as error:
-                return [*replies, error]
+                return [*replies, error.caught()]
             replies.append(Push([word, name, server.subscriptions.count(client, names)]))
         return replies
 
@@ -225,7 +225,7 @@ def _list(
         try:
             found: list[Reply] = [name for name in portion if matches(name)]
         except ReplyError as error:
-            reply.resolve(error)
+            reply.resolve(error.caught())
             return
         count += len(found)
         parts.append(encode_all(found, RESP2))

@@ -79,7 +79,7 @@ class Ask:
         try:
             return self.then(replies)
         except ReplyError as error:
-            return error
+            return error.caught()
 
 
 LocalReply: TypeAlias = Reply | NoReply | Deferred | Ask

@@ -355,7 +355,11 @@ def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
     serving(PASSWORD, scenario)
 
 
-@pytest.mark.parametrize("line", ["AUTH bob x", "HELLO 3 AUTH bob x", "HELLO x", "ACL SETUSER bob +nothing"])
+@pytest.mark.parametrize(
+    "line",
+    ["AUTH bob x", "HELLO 3 AUTH bob x", "HELLO x", "ACL SETUSER bob +nothing", "PSUBSCRIBE " + "*" * 20_000],
+    ids=lambda line: line[:20],
+)
 def test_a_refused_request_is_freed_without_the_garbage_collector(line: str) -> None:
     def scenario(server: Server) -> None:
         client = Client(server)
