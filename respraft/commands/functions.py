@@ -7,6 +7,7 @@ They lie beside the scripts (`keyspace/texts.py`).
 """
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -39,9 +40,9 @@ from respraft.rdb.dump import seal, unseal
 from respraft.rdb.primitives import BadValue, Reader, encode_string
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, SimpleString
-from respraft.scripts.functions import Library, call, library_name
+from respraft.scripts.functions import Library, call, library_name, not_loadable
 from respraft.scripts.functions import load as load_library
-from respraft.scripts.interpreter import too_much_work
+from respraft.scripts.interpreter import NeedsSeed, too_much_work
 from respraft.scripts.shebang import script_flags
 
 FUNCTIONS_MAX: Final = 10_000
@@ -49,6 +50,8 @@ FUNCTIONS_MAX: Final = 10_000
 
 _LIBRARY: Final = 0xF5
 """The byte in front of each library in FUNCTION DUMP."""
+
+_DAMAGED: Final = "its record cannot be decoded"
 
 _FLAGS: Final = NO_SCRIPT | STALE | SKIP_MONITOR | NO_MANDATORY_KEYS | MOVABLE_KEYS
 
@@ -121,7 +124,7 @@ def load(ctx: Context, args: Args) -> Reply:
 @command("FUNCTION|DELETE", arity=3, flags=WRITE | NO_SCRIPT)
 def delete(ctx: Context, args: Args) -> Reply:
     """Delete a library."""
-    if args[2] not in _libraries(ctx):
+    if args[2].startswith(b"@") or args[2] not in ctx.scripting.libraries:
         raise ReplyError("ERR", "Library not found")
     _delete(ctx, args[2])
     return OK
@@ -237,14 +240,20 @@ def _call(ctx: Context, args: Args, *, must_read: bool) -> Reply:
     reads = "no-writes" in flags
     if must_read and not reads:
         raise ReplyError("ERR", "Can not execute a script with write flag using *_ro command.")
-    code = _decode(ctx.scripting.libraries.get(library)).code
+    scripting: Scripting = ctx.scripting
+    found = _find(scripting.libraries, library)
+    if found is None:
+        scripting.report_unloadable(library, _DAMAGED)
+        raise not_loadable(library)
 
     keys = number_of_keys(args)
-    scripting: Scripting = ctx.scripting
+    interpreter, report = scripting.interpreter, partial(scripting.report_unloadable, library)
     scripting.begin_script(read_only=reads)
     try:
-        return call(scripting.interpreter, code, function, args[3:], keys, scripting, ctx.revision)
-    except Writes:
+        return call(
+            interpreter, found.code, function, args[3:], keys, scripting, scripting.seed(), report=report
+        )
+    except (Writes, NeedsSeed):
         return scripting.needs_log(args)
     finally:
         scripting.end_script(args)
@@ -294,8 +303,14 @@ def _load(ctx: Context, code: bytes, *, replace: bool) -> bytes:
 
 def _delete(ctx: Context, name: bytes) -> None:
     libraries = ctx.scripting.libraries
-    for function, _, _ in _decode(libraries.get(name)).functions:
-        libraries.delete(_key_of(function))
+    found = _find(libraries, name)
+    if found is None:
+        keys = [key for key in libraries.names() if key.startswith(b"@")]
+        keys = [key for key in keys if _decode_function(libraries.get(key))[0] == name]
+    else:
+        keys = [_key_of(function) for function, _, _ in found.functions]
+    for key in keys:
+        libraries.delete(key)
     libraries.delete(name)
 
 
@@ -309,16 +324,30 @@ def _codes(reader: Reader) -> Iterator[bytes]:
 
 def library_codes(texts: Texts) -> list[bytes]:
     """Return the code of each library in a keyspace."""
-    return [library.code for library in _by_name(texts).values()]
+    return [library.code for library in _by_name(texts).values() if library is not None]
 
 
 def _libraries(ctx: Context) -> Mapping[bytes, _Stored]:
-    return _by_name(ctx.scripting.libraries)
+    libraries = {}
+    for name, library in _by_name(ctx.scripting.libraries).items():
+        if library is None:
+            ctx.scripting.report_unloadable(name, _DAMAGED)
+        else:
+            libraries[name] = library
+    return libraries
 
 
-def _by_name(texts: Texts) -> Mapping[bytes, _Stored]:
+def _by_name(texts: Texts) -> Mapping[bytes, _Stored | None]:
     names: Iterator[bytes] = (name for name in texts.names() if not name.startswith(b"@"))
-    return {name: _decode(texts.get(name) or b"") for name in sorted(names)}
+    return {name: _find(texts, name) for name in sorted(names)}
+
+
+def _find(texts: Texts, name: bytes) -> _Stored | None:
+    """Return a library, or None if its record cannot be decoded."""
+    try:
+        return _decode(texts.get(name) or b"")
+    except msgspec.DecodeError:
+        return None
 
 
 def _key_of(function: bytes) -> bytes:

@@ -5,16 +5,17 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from respraft.commands.access_rules import CHANNEL, COMMAND, KEY, Denial
+from respraft.commands.access_rules import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.commands.arguments import parse_database
 from respraft.commands.charges import LONG_CODE_BYTES, spend_on_code
 from respraft.commands.context import Context
-from respraft.commands.definition import NO_SCRIPT, PUBSUB, READONLY, Args, Definition, Kind
+from respraft.commands.definition import NO_AUTH, NO_SCRIPT, PUBSUB, READONLY, Args, Definition, Kind
 from respraft.commands.documentation import published
 from respraft.commands.finding import Finder
-from respraft.commands.limits import REPLIES_LEVEL, WORK_LEVEL, WRITE_WORK_MAX
+from respraft.commands.limits import BYTES_LEVEL, REPLIES_LEVEL, WORK_LEVEL, WRITE_WORK_MAX
 from respraft.commands.meter import Meter
 from respraft.commands.numbers import parse_int64
+from respraft.commands.shortage import NO_ROOM
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import undo
@@ -25,12 +26,15 @@ from respraft.scripts.interpreter import (
     DEFAULT_LIMITS,
     WORK_MAX,
     Interpreter,
+    NeedsSeed,
     too_much_work,
 )
+from respraft.scripts.state import NO_SEED
 from respraft.scripts.strings import TOO_MANY_UNITS
 
 SCRIPTS_LEVEL: Final = 3
-"""The feature level from which scripts can go through tables that have tables as keys."""
+"""The feature level from which ACL rules hold for SELECT and TIME in scripts, each script of an entry has
+random numbers of its own, and scripts can go through tables that have tables as keys."""
 
 READERS_MAX: Final = 10_000
 """Scripts that `Scripting.has_read` remembers."""
@@ -56,6 +60,12 @@ UNITS_PER_ELEMENT: Final = WORK_MAX // WRITE_WORK_MAX
 FREE_ELEMENTS: Final = WRITE_WORK_MAX // 2
 """When the commands of a script have touched more elements, each further one takes `UNITS_PER_ELEMENT` from
 the work that the script itself may do. Few scripts do so much of both."""
+
+_DIFFER_IN_READS: Final = frozenset({b"HRANDFIELD", b"RANDOMKEY", b"SRANDMEMBER", b"TIME", b"ZRANDMEMBER"})
+"""Commands that draw from the node's random numbers, or read its clock, if they run without a log entry."""
+
+_SEED_BITS: Final = 48
+_WORD: Final = (1 << 64) - 1
 
 _DENIALS: Final = {
     COMMAND: "can't run this command or subcommand",
@@ -83,7 +93,11 @@ def number_of_keys(args: Args) -> int:
 
 
 class Writes(Exception):
-    """A script without a log entry wants to write."""
+    """A script without a log entry wants to write, or to do something else that needs the log.
+
+    Random numbers need it. A script that writes in one of ten cases would otherwise draw again in the log,
+    and write in one of a hundred.
+    """
 
 
 class ScriptUsage(NamedTuple):
@@ -137,7 +151,12 @@ class Scripting:
         self._free: dict[bytes, Definition] = {}
         """Commands that every script may call, unless somebody restricts or monitors it."""
         self._revision = -1  # Of the present command.
+        self._scripts_begun = 0  # By the present command.
+        self._unloadable: set[bytes] = set()
+        """Libraries that the log has reported."""
         # Of the present script.
+        self._is_guessed = False
+        """It may write, but runs without a log entry. It must not be able to tell that."""
         self._start: tuple[Any, ...] = ()
         self._work_left = 0
         self._paid_until = 0
@@ -184,11 +203,35 @@ class Scripting:
         script = interpreter.compile(text)
         self.begin_script(read_only=must_read or script.read_only)
         try:
-            return interpreter.run(script, args[3:], keys, self, self._ctx.revision)
-        except Writes:
+            return interpreter.run(script, args[3:], keys, self, self.seed())
+        except (Writes, NeedsSeed):
             return self.needs_log(args)
         finally:
             self.end_script(args)
+
+    def seed(self) -> int:
+        """Return where math.random begins in the present script."""
+        ctx = self._ctx
+        if not ctx.revision:
+            return NO_SEED if self._is_guessed else ctx.random.getrandbits(_SEED_BITS)
+        if ctx.level < SCRIPTS_LEVEL:
+            return ctx.revision
+        # Seeds that are near each other give almost the same first number. So mix them, as SplitMix64 does.
+        mixed = ctx.revision * 0x9E3779B97F4A7C15 + self._scripts_begun & _WORD
+        mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 & _WORD
+        mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EB & _WORD
+        return mixed >> 64 - _SEED_BITS
+
+    def report_unloadable(self, library: bytes, reason: str) -> None:
+        """Log once that a stored library cannot be loaded."""
+        if library not in self._unloadable:
+            self._unloadable.add(library)
+            _log.error(
+                "the stored function library '%s' cannot be loaded: %s. Its functions fail, and other "
+                "libraries work. Correct it with FUNCTION LOAD REPLACE, or remove it with FUNCTION DELETE",
+                quoted(library),
+                reason,
+            )
 
     def begin_read(self) -> None:
         """Begin a read. All reads have the same revision."""
@@ -208,6 +251,7 @@ class Scripting:
         interpreter = self.interpreter
         if ctx.revision != self._revision:
             self._revision = ctx.revision
+            self._scripts_begun = 0
             interpreter.work_left = COMMAND_WORK_MAX
         elif interpreter.work_left < 0:
             ctx.work_left = -1  # The whole transaction fails, because its scripts share the limit.
@@ -229,6 +273,8 @@ class Scripting:
         self._begin_to_share()
         self._checked = self._finder.short or ctx.user is not None or self.show is not None
         self._read_only = read_only
+        self._is_guessed = not read_only and not ctx.revision
+        self._scripts_begun += 1
         self._has_read = self._has_written = False
         self.running = True
 
@@ -283,6 +329,8 @@ class Scripting:
             return self._call(args)
         except ReplyError:
             ctx = self._ctx
+            if self._is_guessed and ctx.bytes_left < 0 and ctx.level < BYTES_LEVEL:
+                raise Writes from None  # A log entry does not count all of these bytes.
             if ctx.level >= WORK_LEVEL and (ctx.work_left < 0 or ctx.bytes_left < 0):
                 self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
             raise
@@ -348,29 +396,38 @@ class Scripting:
     def is_allowed(self, args: Args) -> bool | None:
         """Tell whether a command may be called. None: there is no such command."""
         definition = self._finder.find(args)
+        user = self._ctx.user
+        if self._ctx.level >= SCRIPTS_LEVEL and (
+            definition is None or not definition.name or definition is NO_ROOM
+        ):
+            known = _published(args)
+            if known is not None:
+                return user is None or _allows(user, known, args)
         if definition is None:
             return None
-        user = self._ctx.user
         return user is None or user.denial(definition, args) is None
 
     def _call_checked(self, args: Args) -> Reply:
         ctx = self._ctx
-        inside = _INSIDE.get(args[0].upper())
-        if inside is not None:
-            return inside(ctx, args)
+        name = args[0].upper()
+        differs = name in _DIFFER_IN_READS
+        if self._is_guessed and (differs or (name == b"XREAD" and b"+" in args)):  # Only reads know `+`.
+            raise Writes
+        own = _OWN.get(name)
+        if own is not None:
+            return self._call_own(own, args)
         definition = self._finder.find(args)
         if definition is None:
             return _refuse(args, like_0_1_0=ctx.level < REPLIES_LEVEL)
         if not definition.name:
             return _wrong_number()
-        if ctx.user is not None:
-            denial: Denial | None = ctx.user.denial(definition, args)
-            if denial is not None:
-                return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
+        refusal = self._check_access(definition, args)
+        if refusal is not None:
+            return refusal
         waits = definition.waits
         if waits is not None and waits.type == STREAM and waits.may_wait(args):
-            name = args[0].decode("latin-1")
-            return ReplyError("ERR", f"{name} command is not allowed with BLOCK option from scripts")
+            spelled = args[0].decode("latin-1")
+            return ReplyError("ERR", f"{spelled} command is not allowed with BLOCK option from scripts")
         if definition.kind is Kind.WRITE:
             refusal = self._write()
             if refusal is not None:
@@ -381,6 +438,7 @@ class Scripting:
             self.show(ctx.database, args)
         if (
             waits is None
+            and not differs
             and not definition.flags & (NO_SCRIPT | PUBSUB)
             and (definition.kind is Kind.WRITE or definition.flags & READONLY)
             and b"|" not in definition.name
@@ -392,12 +450,56 @@ class Scripting:
         self._meter.count_untimed(definition, reply)
         return reply
 
+    def _call_own(self, definition: Definition, args: Args) -> Reply:
+        """Run a command of `_OWN`."""
+        if self._ctx.level >= SCRIPTS_LEVEL:
+            refusal = (
+                self._check_access(definition, args) if len(args) == definition.arity else _wrong_number()
+            )
+            if refusal is not None:
+                return refusal
+        assert definition.function is not None
+        reply: Reply = definition.function(self._ctx, args)
+        return reply
+
+    def _check_access(self, definition: Definition, args: Args) -> ReplyError | None:
+        """Return the error for a command that the ACL of the script's user forbids."""
+        user = self._ctx.user
+        denial: Denial | None = None if user is None else user.denial(definition, args)
+        if denial is None:
+            return None
+        return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
+
+
+def _published(args: Args) -> Definition | None:
+    """Return what ACL rules need to know of a command of Redis, whether or not a script can run it."""
+    name = _published_name(args)
+    facts = published().get(name)
+    if facts is None:
+        return None
+    flags = NO_AUTH if "no_auth" in facts["flags"] else 0
+    return Definition(name=name.upper().encode(), arity=facts["arity"], kind=Kind.LOCAL, flags=flags)
+
+
+def _published_name(args: Args) -> str:
+    name = args[0].decode("latin-1").lower()
+    if len(args) > 1 and f"{name}|help" in published():
+        return f"{name}|{args[1].decode('latin-1').lower()}"
+    return name
+
+
+def _allows(user: User, definition: Definition, args: Args) -> bool:
+    """Tell whether a user may run a command. With a wrong number of words, only its name counts."""
+    least = definition.words_min
+    if len(args) == least or (len(args) > least and definition.arity < 0):
+        return user.denial(definition, args) is None
+    denial = user.denial(definition, [*args, *[b"0"] * least][:least])
+    return denial is None or denial.reason != COMMAND
+
 
 def _refuse(args: Args, *, like_0_1_0: bool) -> ReplyError:
     """Return the error for a command that no script may call, or that does not exist."""
-    facts, name = published(), args[0].decode("latin-1").lower()
-    if len(args) > 1 and f"{name}|help" in facts and not like_0_1_0:
-        name = f"{name}|{args[1].decode('latin-1').lower()}"
+    facts, name = published(), _published_name(args[:1] if like_0_1_0 else args)
     if name not in facts:
         return ReplyError("ERR", "Unknown Redis command called from script")
     arity = facts[name]["arity"]
@@ -425,5 +527,8 @@ def _time(ctx: Context, _args: Args) -> Reply:
     return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
 
 
-_INSIDE: Final[dict[bytes, Callable[[Context, Args], Reply]]] = {b"SELECT": _select, b"TIME": _time}
+_OWN: Final = {
+    b"SELECT": Definition(name=b"SELECT", arity=2, kind=Kind.LOCAL, function=_select),
+    b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, function=_time),
+}
 """Commands that concern the connection or the node elsewhere. In a script, the time is that of the log."""

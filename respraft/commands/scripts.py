@@ -5,7 +5,8 @@ that it does the same everywhere. What a script has changed stays if it fails, a
 limit, all of that is undone.
 
 EVAL does not say whether a script writes. A script that has not done so lately runs without a log entry, as a
-read does. If it wants to write then, it ends, and runs again from the log.
+read does. If it wants to write then, it ends, and runs again from the log. So does a script that asks for a
+random number or the time.
 
 Scripts are kept by the SHA-1 of their text, on every node. So EVALSHA works everywhere, also after a restart.
 Those of EVAL are forgotten after many others (`keyspace/scripts.py`).

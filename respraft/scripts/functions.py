@@ -5,6 +5,7 @@ apart.
 """
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -78,14 +79,27 @@ def call(
     keys: int,
     host: Host,
     seed: int,
+    *,
+    report: Callable[[str], None],
 ) -> Reply:
     """Call a function of a library that was loaded (FCALL).
 
     Arguments and errors are as for `Interpreter.run`.
+    `report` gets the reason if the library cannot be loaded.
     """
     result = interpreter.run_library(code, name, words, keys, host, seed)
-    assert not isinstance(result, bytes), "a library that cannot be compiled was stored"
+    if isinstance(result, bytes):
+        report(quoted(result))
+        raise not_loadable(library_name(code))
+    if len(result) > SIMPLE and result[1] is False and result[-1] == b"library":
+        report(quoted(result[2]))
     return interpreter.reply_of(result, name)
+
+
+def not_loadable(library: bytes) -> ReplyError:
+    """Return the error for a function of a stored library that cannot be loaded."""
+    text = f"the library '{quoted(library)}' cannot be loaded. Correct it with FUNCTION LOAD REPLACE"
+    return ReplyError("ERR", text)
 
 
 def library_name(code: bytes) -> bytes:

@@ -214,7 +214,11 @@ class Interpreter:
         """
         host.undo()
         result = self._use(STAND_INS).run(self, called, text, words, keys, host, seed)
-        if self.like_0_2_0 and not self._running.needs_stand_ins and _reason(result) in (None, False):
+        if (
+            self.like_0_2_0
+            and not self._running.needs_stand_ins
+            and _reason(result) not in (b"work", b"seed")
+        ):
             host.undo()
             return self._use(ADDRESSES).run(self, called, text, words, keys, host, seed)
         return result
@@ -227,7 +231,7 @@ class Interpreter:
 
 
 def _reason(result: tuple[Any, ...] | bytes) -> Any:
-    """Return why a run was stopped: bytes, or False for an error of the script, or None without an error."""
+    """Return why a run has failed (`finish` in `sandbox/run.lua`), or None."""
     return result[-1] if isinstance(result, tuple) and len(result) > SIMPLE and result[1] is False else None
 
 
@@ -349,7 +353,7 @@ class _Runner:
         """Prepare the state for the next run, however the last one has ended."""
         state = self.state
         used = state.used_before = state.used()
-        if state.has_overflowed:
+        if state.has_overflowed or state.lacks_memory:
             self._renew()
         elif used > self._clean_at:
             if state.collect() > KEPT_BYTES_MAX:

@@ -136,7 +136,8 @@ class State:
         self.has_overflowed = False
         """A stack has overflowed. Lua then allows deeper calls than a new state, so this one must go."""
         self._keys = keys
-        self._lacks_memory = False
+        self.lacks_memory = False
+        """A run has reached the memory limit. The state must go, too."""
         self.used_before = 0
         """Bytes in use behind the last run or collection."""
         self._like_0_1_0 = self._like_0_2_0 = False
@@ -297,14 +298,15 @@ class State:
                 tables = self._runtime.table_from(words[:keys]), self._runtime.table_from(words[keys:])
                 result = self._core[b"run_with"](compiled, called, work, seed, *tables)
         except MemoryError:
-            raise OutOfMemory from None
+            self.lacks_memory = True
+            result = work, None
         except lua51.LuaError:
             result = self._end_late(work)
         finally:
             self._set_limit(0)
         if self._strings.used:
             self._strings.clear()
-        if len(result) == SIMPLE and self._failure is None and not self._parts and not self._lacks_memory:
+        if len(result) == SIMPLE and self._failure is None and not self._parts and not self.lacks_memory:
             return result
         return self._end(result)
 
@@ -312,6 +314,7 @@ class State:
         """End a run that was stopped before the script, or again while the sandbox described the error."""
         self._lift_limit()
         _, reason = self._end_run()
+        self._core[b"leave_library"]()
         if reason == b"memory":
             raise OutOfMemoryLate from None
         return work, False, b"", None, None, reason or b"work"
@@ -333,10 +336,12 @@ class State:
         is_stopped = len(result) > SIMPLE and result[1] is False and bool(result[-1])
         if is_stopped and self.used() - self.used_before >= OVERFLOW_BYTES_MIN:
             self._note_overflow()  # The code that notices it may have been stopped, too.
-        if self._lacks_memory or (is_stopped and result[-1] == b"memory"):
-            raise OutOfMemory
+        if is_stopped and result[-1] == b"memory":
+            self.lacks_memory = True
         if failure is not None:
             raise failure
+        if self.lacks_memory:
+            raise OutOfMemory
         if parts and len(result) > SIMPLE and result[1] is True:
             return (*result[:LIST_AT], *parts, *result[LIST_AT:])
         return result
@@ -360,6 +365,8 @@ class State:
     def _call(self, *args: Any) -> Any:
         if self._failure is not None:
             return b"host", b"stop"
+        if self.lacks_memory:
+            return _NO_MEMORY
         try:
             result = self._run_command(args)
         except BaseException as error:
@@ -413,7 +420,8 @@ class State:
             table = self._runtime.table_from(value, recursive=True)
         finally:
             self._set_limit(self._limit, True)
-        return (table, b"table", units, price) if self._fits(0) else _NO_MEMORY
+        # Lupa may need memory to let go of the table.
+        return (table, b"table", units, price) if self._fits(ROOM_BYTES // 2) else _NO_MEMORY
 
     def _is_allowed(self, *args: Any) -> Any:
         assert self._host is not None
@@ -421,7 +429,7 @@ class State:
 
     def _log(self, level: Any, text: Any) -> None:
         assert self._host is not None
-        if self._failure is None and not self._lacks_memory:
+        if self._failure is None and not self.lacks_memory:
             self._host.log(level, text)
 
     def _set_protocol(self, version: Any) -> None:
@@ -468,7 +476,7 @@ class State:
         could reach the limit, the string is made here. Lua finds it when the function returns.
         """
         size = self._memory_used(True) + len(text) + room
-        if 2 * size < self._limit and not self._lacks_memory:
+        if 2 * size < self._limit and not self.lacks_memory:
             return True
         if not self._fits(len(text) + room):
             return False
@@ -482,8 +490,8 @@ class State:
     def _fits(self, size: int) -> bool:
         """Tell whether Lua has so much memory left. If not, the run ends with OutOfMemory in any case."""
         if self._memory_used(True) + size > self._limit:
-            self._lacks_memory = True
-        return not self._lacks_memory
+            self.lacks_memory = True
+        return not self.lacks_memory
 
 
 _NO_MEMORY: Final = b"memory", b"stop"

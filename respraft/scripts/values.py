@@ -21,6 +21,9 @@ RESP3: Final = 3
 
 _INT64_MIN: Final = -(1 << 63)
 
+_PLAIN_NAMES: Final = frozenset({bytes, int, bool, type(None)})
+"""What strings, numbers and booleans become as keys of a map. Tables cannot be keys of a dict."""
+
 ELEMENT_BYTES: Final = 128
 """Memory of an element in a Lua table, besides its text. Tables double their size when they grow."""
 
@@ -137,7 +140,10 @@ def _next_reply(tokens: Iterator[Any], simple: Mapping[bytes, Callable[[Any], An
     if kind == b"set":
         return SetReply([_next_reply(tokens, simple) for _ in range(value)])
     if kind == b"map":
-        return {_next_reply(tokens, simple): _next_reply(tokens, simple) for _ in range(value)}
+        items = [_next_reply(tokens, simple) for _ in range(2 * value)]
+        if all(type(name) in _PLAIN_NAMES for name in items[::2]):
+            return dict(zip(items[::2], items[1::2], strict=True))
+        return FlatMap(items)
     return simple[kind](value)
 
 

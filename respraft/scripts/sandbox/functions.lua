@@ -138,7 +138,9 @@ function core.find_function(library, name)
   return load_library(library, true)[name].callback
 end
 
--- After an error while loading.
+-- After an error. Return whether it came while loading.
 function core.leave_library()
+  local is_loading = registered ~= nil
   registered, view.__index = nil, globals
+  return is_loading
 end

@@ -2,8 +2,8 @@
 -- One unit is one instruction of Lua. Functions in C charge for what they do.
 --
 -- The instructions of the sandbox count, too, and all releases of a feature level must count the same. So a
--- change in any file of the sandbox keeps the number of instructions, and the places among them at which `spent` is
--- read and written (`tests/unit/scripts/test_counts.py`).
+-- change in any file of the sandbox keeps the number of instructions, and the places among them at which
+-- `spent` is read and written (`tests/unit/scripts/test_counts.py`).
 
 local core = ...
 local error, find, max, min, rawget = error, string.find, math.max, math.min, rawget

@@ -142,14 +142,14 @@ end
 local end_ticks, has_overflowed, note_overflow = core.end_ticks, core.has_overflowed, host.note_overflow
 
 -- Return the work, and then the value of the script, as `export` does. An error comes as false, its text,
--- source, line, and the limit that stopped the script.
+-- source, line, and what stopped the script: a reason of `core.stop`, "library" if that did not load, or false.
 local function finish(ok, ...)
   local spent, stopped = core.end_run()
   local least = end_ticks()
   if least > spent then spent = least end
   if has_overflowed() then note_overflow() end
   if ok and not stopped then return spent, ... end
-  core.leave_library()
+  local is_loading = core.leave_library()
   local failure = ...
   if type(failure) ~= "table" then
     if failure == "not enough memory" then stopped = "memory" end
@@ -158,7 +158,7 @@ local function finish(ok, ...)
   local text = failure.err
   if type(text) == "number" then text = tostring(text) end
   if type(text) ~= "string" then text = "ERR the script raised a table without the field err" end
-  return spent, false, text, failure.source, failure.line, stopped
+  return spent, false, text, failure.source, failure.line, stopped or is_loading and "library"
 end
 
 -- Free the memory of the runs until now, and stop the collector again.
