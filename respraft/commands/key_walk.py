@@ -5,6 +5,7 @@ from itertools import chain, islice, takewhile
 from typing import Final
 
 from respraft.commands.context import Context, DeadlineAhead
+from respraft.commands.limits import BYTES_LEVEL
 from respraft.keyspace.record import PLACE_BYTES, PLACES, place_of, place_start
 
 RANDOM_KEYS: Final = 16
@@ -56,6 +57,9 @@ def random_key(ctx: Context) -> bytes | None:
 
 
 def _all_live(ctx: Context) -> bool:
+    """Tell whether no key has expired. Otherwise each key is looked at, and charged."""
+    if ctx.level < BYTES_LEVEL:  # As the nodes of earlier releases decide, unless they have just started.
+        return ctx.now_ms < ctx.data.first_deadline
     return not ctx.data.has_due(ctx.now_ms)
 
 

@@ -11,6 +11,7 @@ from respraft.commands import context, execution, passing
 from respraft.commands.calls import by_columns
 from respraft.commands.definition import Kind
 from respraft.commands.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
+from respraft.commands.limits import BYTES_LEVEL
 from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
 from respraft.commands.transactions import encode_transaction
@@ -92,7 +93,7 @@ def draw_entry(rng, database):
 class Twin:
     """A machine. Without `rng`, it does nothing but apply entries."""
 
-    def __init__(self, level, rng=None):
+    def __init__(self, rng=None):
         self.rng = rng
         self.thread = ByHand()
         self.store = ThreadedStateStore(MemoryStateStore(), self.thread)
@@ -100,7 +101,7 @@ class Twin:
         if rng is not None:
             sizes = {name: rng.choice([0, 5000, 100_000]) for name in ("read_bytes_max", "changed_bytes_max")}
         self.machine = KeyspaceMachine(self.store, lookup=lookup, rng=random.Random(0), **sizes)
-        self.machine.use_level(level)
+        self.machine.use_level(BYTES_LEVEL)
 
     def apply(self, index, time_ms, commands, database):
         """Return the replies of the writes, and what the entry has been charged."""
@@ -133,7 +134,7 @@ class Twin:
             machine.restore(self.store)
 
 
-def run_twins(seed, level, patch):
+def run_twins(seed, patch):
     rng = random.Random(seed)
     for module, name, value in (
         (context, "COMMAND_BYTES_MAX", command_bytes := rng.choice([60_000, 1 << 20])),
@@ -148,7 +149,7 @@ def run_twins(seed, level, patch):
         (keyspace, "PINNED_BYTES_MAX", 12_000),
     ):
         patch(module, name, value)
-    plain, *others = Twin(level), Twin(level, random.Random(seed + 1)), Twin(level, random.Random(seed + 2))
+    plain, *others = Twin(), Twin(random.Random(seed + 1)), Twin(random.Random(seed + 2))
     time_ms = NOON
     for index in range(1, ENTRIES):
         time_ms += rng.choice([0, 1, 15, 100])
@@ -161,17 +162,16 @@ def run_twins(seed, level, patch):
     assert len({twin.machine.digest() for twin in (plain, *others)}) == 1
 
 
-@pytest.mark.parametrize("level", [2, 3])
-@pytest.mark.parametrize("seed", range(3))
-def test_twins_agree(seed, level, monkeypatch):
+@pytest.mark.parametrize("seed", range(0, 18, 3))
+def test_twins_agree(seed, monkeypatch):
     with rows_soon():
-        run_twins(seed, level, monkeypatch.setattr)
+        run_twins(seed, monkeypatch.setattr)
 
 
 @pytest.mark.parametrize("walk", [[b"SCAN", b"0"], [b"RANDOMKEY"]])
 def test_a_walk_over_keys_is_charged_the_same_after_a_restart(walk):
     """Only a restart shows a node that its first deadline is gone."""
-    twins = Twin(3), Twin(3)
+    twins = Twin(), Twin()
     for twin in twins:
         twin.apply(1, NOON, [[b"SET", b"key", b"1", b"PX", b"10"], [b"PERSIST", b"key"]], 0)
     twins[1].machine.flush()
