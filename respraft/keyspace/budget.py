@@ -85,7 +85,7 @@ class Budget:
             raise OverBudget
 
     def touch_row(self, row: bytes) -> None:
-        """Charge a row that `Rows.get` has returned, and that is copied or searched."""
+        """Charge copying a row, or a part of one, if it is large."""
         if len(row) > LARGE_ROW_BYTES:
             self.touch(len(row))
 
@@ -103,14 +103,16 @@ class Budget:
     def write(self, prefix: bytes, key: bytes, size: int, *, new: bool) -> None:
         """Charge writing a row of `size` bytes, its key included.
 
-        A row of medium size that is overwritten again and again counts once, and again whenever it has
-        doubled: the journal keeps few copies of it.
+        A row that is overwritten again and again is stored once, and again whenever it has doubled: the
+        journal keeps few copies of it.
         """
         if not self._bytes_max:
             return
-        if not new and size <= LARGE_ROW_BYTES:
+        if not new:
             if size <= SMALL_ROW_BYTES:
                 return
+            if size > LARGE_ROW_BYTES:
+                self.touch(size)
             version = prefix, key, size.bit_length()
             if version in self._written:
                 return

@@ -33,8 +33,8 @@ class Changes:
         """New values. None: the row is deleted."""
         self.created: set[bytes] = set()
         """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
-        self.copies: dict[bytes, tuple[int, int]] = {}
-        """Where the journal may have the last two old values of a row (`Rows._needs_copy`)."""
+        self.copies: dict[bytes, list[int]] = {}
+        """Where the journal may have old values of a row (`Rows._needs_copy`)."""
         self.hides = hides
         """True: no row below counts."""
         self.clears = clears

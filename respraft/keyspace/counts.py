@@ -134,7 +134,9 @@ class Counts:
 
     def name(self, place: Place) -> bytes:
         """Return the name of a part."""
-        return _name(self._row(b"n" + self._number(place[0])), place[1])
+        name = _name(self._row(b"n" + self._number(place[0])), place[1])
+        self._rows.budget.touch_row(name)
+        return name
 
     def count(self, place: Place) -> int:
         """Return the number of elements of a part."""
@@ -296,7 +298,6 @@ class Counts:
     def _row(self, key: bytes) -> bytes:
         value = self._rows.get(self._prefix + key)
         assert value is not None, "the sequence has not been created"
-        self._rows.budget.touch_row(value)
         return value
 
     def _put(self, key: bytes, value: bytes) -> None:
@@ -345,7 +346,7 @@ def _find(packed: bytes, key: bytes) -> int:
         at = 4 * middle - 2
         start = packed[at] << 24 | packed[at + 1] << 16 | packed[at + 2] << 8 | packed[at + 3]
         end = packed[at + 4] << 24 | packed[at + 5] << 16 | packed[at + 6] << 8 | packed[at + 7]
-        if key < packed[first + start : first + end]:
+        if key < packed[first + start : first + min(end, start + len(key) + 1)]:  # A name may be very long.
             number = middle
         else:
             low = middle + 1

@@ -18,6 +18,7 @@ The keyspace writes the recent changes of all its maps to the store in one atomi
 that the store always has the state at the end of a log entry. `hand_over` is this class's part of that step.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import islice, repeat
 from typing import Final, Protocol, TypeAlias
@@ -431,23 +432,26 @@ class Rows:
         """Tell whether the journal must get the old value of a row, as its next change.
 
         One copy for each running command is enough to undo it. So this frees the copy of a command that has
-        ended, and a transaction that changes a row 100,000 times keeps three copies.
+        ended, and a transaction that changes a row 100,000 times keeps two copies.
         """
         journal, marks, copies = self._journal, self._tally.marks, self._recent.copies
-        first, last = copies.get(key, (-1, -1))
-        if not self._has_copy_at(last, key):
-            last = first if self._has_copy_at(first, key) else -1
-        if last >= marks[-1]:
-            return False
-        if first < last and self._has_copy_at(first, key) and not any(first < mark <= last for mark in marks):
-            journal[last] = _SUPERSEDED
-            last = first
-        copies[key] = last, len(journal)
-        return True
+        kept: list[int] = []
+        for position in copies.get(key, ()):
+            if not self._has_copy_at(position, key):
+                continue
+            if kept and bisect_right(marks, kept[-1]) == bisect_right(marks, position):
+                journal[position] = _SUPERSEDED  # No running command began between the two.
+            else:
+                kept.append(position)
+        needed = not kept or kept[-1] < marks[-1]
+        if needed:
+            kept.append(len(journal))
+        copies[key] = kept
+        return needed
 
     def _has_copy_at(self, position: int, key: bytes) -> bool:
         """Tell whether the journal still has a change of a row at a position."""
-        if not 0 <= position < len(self._journal):
+        if position >= len(self._journal):
             return False
         change = self._journal[position]
         return isinstance(change, tuple) and change[0] is self and change[1] == key

@@ -361,6 +361,13 @@ def test_what_needs_little_memory_is_not_refused(node, lines, last):
     assert node.transaction(*lines)[-1] == last
 
 
+def test_the_scripts_of_a_transaction_share_the_copies_of_a_row(node):
+    script = [b"EVAL", b"for i = 1, 3 do redis.call('BITFIELD', 'wide', 'INCRBY', 'u16', 32752, 1) end", b"0"]
+    node.apply([script])
+    assert peak_of(node.apply, [transaction_of([script] * 1000)]) < 3 * LIMIT
+    assert node.run("BITFIELD wide GET u16 32752") == [3003]
+
+
 def test_a_row_that_changes_often_is_undone_to_each_command(node):
     node.run("SETRANGE text 5000 start")
     node.run("SETRANGE text 4090 0")
