@@ -165,6 +165,14 @@ groups:
           description: >-
             `RAFT.EVENTS` on this node names the command, and its log has a traceback. Report both.
 
+      - alert: RespraftItemCannotBeLoaded
+        expr: max by (job) (respraft_unloadable_items) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a stored user, setting or function library cannot be loaded"
+          description: >-
+            This item does not work, and all others do. `RAFT.EVENTS` names it. Set it again, or delete it.
+
       - alert: RespraftBackupFails
         expr: increase(respraft_backups_total{outcome="failed"}[15m]) > 2
         labels: {severity: warning}

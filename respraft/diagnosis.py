@@ -66,6 +66,8 @@ class NodeView:
     version: str = ""
     data_differs: bool = False
     """The nodes have different data, and no majority has the same."""
+    unloadable_items: int = 0
+    """Stored users, settings and function libraries that this node cannot load."""
     peers_down: tuple[int, ...] = ()
     """Members that this node cannot reach."""
 
@@ -122,6 +124,11 @@ def judge(nodes: Sequence[NodeView]) -> Verdict:
         findings.append(
             "The nodes have different data, and no majority has the same. Choose the node with the right "
             'data: see "When nodes have different data" in docs/operating.md.'
+        )
+    if any(node.unloadable_items for node in nodes):
+        findings.append(
+            "A stored user, setting or function library cannot be loaded, and does not work. RAFT.EVENTS "
+            "names it. Set it again, or delete it."
         )
     for node in nodes:
         findings += _absence(node, without if node.voter else "", works=works)

@@ -294,6 +294,11 @@ FINGERPRINT_MISMATCHES: Final = Counter(
     "Times that this node has noticed that a write had different results on different nodes.",
     registry=REGISTRY,
 )
+UNLOADABLE_ITEMS: Final = Gauge(
+    "respraft_unloadable_items",
+    "Stored users, settings and function libraries that this node cannot load.",
+    registry=REGISTRY,
+)
 INTERNAL_ERRORS: Final = Counter(
     "respraft_internal_errors_total",
     "Commands that have failed on this node because of a defect of respraft.",

@@ -89,6 +89,7 @@ def _ask(server: Server, member: dict[bytes, Any]) -> NodeView:
         disk_free_bytes=number("disk_free_bytes"),
         disk_full=info.get("raft_disk_full") == "yes",
         data_differs=info.get("raft_data_differs") == "yes",
+        unloadable_items=number("unloadable_items"),
         reply_ms=took_s * 1000,
         version=info.get("respraft_version", ""),
         peers_down=tuple(int(name[9:]) for name in others if "state=disconnected" in info[name]),

@@ -83,7 +83,7 @@ class KeyspaceMachine:
         self._keyspace = Keyspace(
             store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
         )
-        for name in self.unreadable_settings:
+        for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._execution = Execution(self._keyspace, self._lookup, self._rng, self.meter)
         self._stocks = Stocks(self._keyspace, self._rng)
@@ -133,6 +133,7 @@ class KeyspaceMachine:
         start_s = self.meter.clock_s()
         if self._level < WORK_LEVEL:
             commands = as_in_0_1_0(commands, self._lookup)
+        self._execution.scripting.writes_checksum = 0
         replies = self._execution.apply(index, time_ms, commands, databases, reads)
         self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
@@ -142,7 +143,7 @@ class KeyspaceMachine:
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
         try:
-            return checksum(replies, value)
+            return checksum(replies, value ^ self._execution.scripting.writes_checksum)
         except Exception as error:  # A reply that cannot be encoded must not stop every node.
             self.meter.count_internal_error("the encoding of a reply", error)
             return value
@@ -259,10 +260,10 @@ class KeyspaceMachine:
         """Return, for each database that is not empty, how many keys it has and how many have a deadline."""
         return self._keyspace.sizes()
 
-    @property
-    def unreadable_settings(self) -> list[str]:
-        """Return the names of the stored settings that could not be loaded."""
-        return self._keyspace.settings.unreadable
+    def unloadable_items(self) -> int:
+        """Return how many stored users, settings and function libraries this node cannot load."""
+        libraries = self._execution.scripting.unloadable()
+        return len(self.users.unreadable) + len(self._keyspace.settings.unreadable) + len(libraries)
 
     def settings(self) -> dict[str, int]:
         """Return the replicated settings."""

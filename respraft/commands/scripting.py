@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable
 from itertools import islice
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 from respraft.commands.access_rules import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.commands.arguments import parse_database
@@ -152,8 +153,10 @@ class Scripting:
         """Commands that every script may call, unless somebody restricts or monitors it."""
         self._revision = -1  # Of the present command.
         self._scripts_begun = 0  # By the present command.
-        self._unloadable: set[bytes] = set()
-        """Libraries that the log has reported."""
+        self._unloadable: dict[bytes, int] = {}
+        """Libraries that the log has reported, with their revision at that time."""
+        self.writes_checksum = 0
+        """Of the writes that the scripts of the present log entry have called, for the fingerprint."""
         # Of the present script.
         self._is_guessed = False
         """It may write, but runs without a log entry. It must not be able to tell that."""
@@ -224,14 +227,20 @@ class Scripting:
 
     def report_unloadable(self, library: bytes, reason: str) -> None:
         """Log once that a stored library cannot be loaded."""
-        if library not in self._unloadable:
-            self._unloadable.add(library)
+        if library not in self.unloadable():
+            self._unloadable[library] = self.libraries.revision_of(library)
             _log.error(
                 "the stored function library '%s' cannot be loaded: %s. Its functions fail, and other "
                 "libraries work. Correct it with FUNCTION LOAD REPLACE, or remove it with FUNCTION DELETE",
                 quoted(library),
                 reason,
             )
+
+    def unloadable(self) -> list[bytes]:
+        """Return the libraries that this node has failed to load, and that nobody has replaced since."""
+        present = self.libraries.revision_of
+        self._unloadable = {name: old for name, old in self._unloadable.items() if present(name) == old}
+        return list(self._unloadable)
 
     def begin_read(self) -> None:
         """Begin a read. All reads have the same revision."""
@@ -263,6 +272,7 @@ class Scripting:
             keyspace.number,
             keyspace.written_bytes,
             ctx.database,
+            self.writes_checksum,
             ctx.work_left,
             ctx.bytes_left,
             ctx.budget.mark(),
@@ -345,7 +355,7 @@ class Scripting:
             reply = self._call_checked(args)
         else:
             if definition.kind is Kind.WRITE:
-                refusal = self._write()
+                refusal = self._write(args)
                 if refusal is not None:
                     return refusal
             else:
@@ -363,13 +373,14 @@ class Scripting:
         ctx = self._ctx
         self._paid_until = ctx.work_left - FREE_ELEMENTS if ctx.level >= WORK_LEVEL else -(1 << 62)
 
-    def _write(self) -> ReplyError | None:
+    def _write(self, args: Args) -> ReplyError | None:
         """Note that the script writes, or return why it may not."""
         if self._read_only:
             return ReplyError("ERR", "Write commands are not allowed from read-only scripts.")
         if not self._ctx.revision:
             raise Writes
         self._has_written = True
+        self.writes_checksum = crc32(b" ".join(args), self.writes_checksum)
         return None
 
     def undo(self) -> None:
@@ -378,7 +389,8 @@ class Scripting:
         That may happen on one node only. So this restores everything that can change the result.
         """
         ctx, keyspace = self._ctx, self._keyspace
-        length, keyspace.number, keyspace.written_bytes, database, *limits, charges, draws = self._start
+        length, keyspace.number, keyspace.written_bytes, database, *rest = self._start
+        self.writes_checksum, *limits, charges, draws = rest
         undo(keyspace.journal, length)
         ctx.use(database)
         ctx.work_left, ctx.bytes_left = limits
@@ -429,7 +441,7 @@ class Scripting:
             spelled = args[0].decode("latin-1")
             return ReplyError("ERR", f"{spelled} command is not allowed with BLOCK option from scripts")
         if definition.kind is Kind.WRITE:
-            refusal = self._write()
+            refusal = self._write(args)
             if refusal is not None:
                 return refusal
         if definition.flags & READONLY:

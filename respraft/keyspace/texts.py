@@ -39,6 +39,11 @@ class Texts:
         record = self._data.get(name)
         return None if record is None else strings.read(self._data, decode_record(record))
 
+    def revision_of(self, name: bytes) -> int:
+        """Return the revision at which a text was stored; 0 if there is none."""
+        record = self._data.get(name)
+        return 0 if record is None else decode_record(record).revision
+
     def put(self, name: bytes, text: bytes, revision: int) -> None:
         """Store a text. It may replace another one."""
         self.changes += 1

@@ -112,6 +112,7 @@ class Figures:
         server = self._server
         self._raise(metrics.LOG_WRITTEN_BYTES, server.node.log_store.status().written_bytes)
         metrics.STATE_KEYS.set(sum(size.keys for size in server.database_sizes().values()))
+        metrics.UNLOADABLE_ITEMS.set(server.unloadable_items())
         metrics.LARGE_COLLECTIONS.set(self._large.count)
         metrics.LARGEST_COLLECTION_ELEMENTS.set(self._large.elements)
         data_dir = server.node_config.node.data_dir

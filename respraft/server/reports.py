@@ -185,6 +185,7 @@ def node_of(status: NodeStatus) -> NodeView:
         disk_free_bytes=status.disk_free_bytes,
         disk_full=status.disk_full,
         data_differs=status.data_differs,
+        unloadable_items=status.unloadable_items,
         peers_down=tuple(member.id for member in status.members if not member.connected),
     )
 

@@ -373,7 +373,11 @@ class Server(Connections):
     def raft_status(self) -> NodeStatus:
         """Return a snapshot of this node."""
         undecided = any(check is not None and check.undecided for check in (self.comparing, self.divergence))
-        return status.node_status(self.node, data_differs=undecided)
+        return status.node_status(self.node, data_differs=undecided, unloadable_items=self.unloadable_items())
+
+    def unloadable_items(self) -> int:
+        """Return how many stored users, settings and function libraries this node cannot load."""
+        return 0 if self._keyspace is None else self._keyspace.unloadable_items()
 
     def database_sizes(self) -> Mapping[int, DatabaseSize]:
         """Return the databases that are not empty."""

@@ -25,7 +25,9 @@ READY_ENTRIES_MAX: Final = 1000
 """A node with more committed entries that are not applied is not ready, because its reads would wait."""
 
 
-def node_status(node: ConsensusNode[Any], *, data_differs: bool = False) -> NodeStatus:
+def node_status(
+    node: ConsensusNode[Any], *, data_differs: bool = False, unloadable_items: int = 0
+) -> NodeStatus:
     """Return the status of a node and of the cluster, as this node knows it."""
     replica = node.replica
     state = replica.status()
@@ -61,6 +63,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool = False) -> Node
         disk_full=node.machine.is_short(node.node_id),
         clock_ms=time.time_ns() // 1_000_000,
         data_differs=data_differs,
+        unloadable_items=unloadable_items,
         snapshot_index=state.durable.index,
         snapshot_term=state.durable.term,
         snapshots_created=replica.counters.flushes,

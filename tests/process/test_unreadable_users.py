@@ -64,12 +64,15 @@ def test_clients_log_in_and_repair_the_users(make_cluster: ClusterFactory, tmp_p
     replies = ask(cluster, 1, "AUTH alice hers | SET a 2 | SELECT 0 | FLUSHALL | ACL SETUSER alice +@all")
     assert codes(replies) == [b"OK", b"OK", "NOPERM", "NOPERM", "NOPERM"]
     eventually(lambda: ALARM % "default" in cluster.log_text(1) and ALARM % "alice" in cluster.log_text(1))
+    assert b"raft_unloadable_items:2" in ask(cluster, 1, "AUTH secret | INFO raft")[1]
+    assert "respraft_unloadable_items 2.0" in cluster.http(1, "/metrics")[1]
 
     replies = ask(cluster, 1, "AUTH secret | ACL SETUSER default +select|1 | ACL DELUSER alice | SELECT 1")
     assert replies == [b"OK", b"OK", 1, b"OK"]
     [_, [line]] = ask(cluster, 1, "AUTH secret | ACL LIST")
     assert line.endswith(b" ~* &* +@all -incrby -select -flushall +select|1")
     assert cluster.log_text(1).count(ALARM % "default") == 1
+    assert b"raft_unloadable_items:0" in ask(cluster, 1, "AUTH secret | INFO raft")[1]
 
 
 def test_the_last_administrator_keeps_the_right_to_repair(

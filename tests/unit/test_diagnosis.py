@@ -40,6 +40,11 @@ def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
             "The nodes have different data, and no majority has the same",
             "docs/operating",
         ),
+        (
+            {"unloadable_items": 1},
+            "A stored user, setting or function library cannot be loaded",
+            "RAFT.EVENTS",
+        ),
         ({"state": "refused"}, "Node 3 is refused by the other nodes", "respraft repair --rejoin"),
         ({"state": "strange"}, "Node 3 is not ready: strange", ""),
         ({"leader": 0}, "Node 3 runs, but it is cut off from the leader", "Check the network"),

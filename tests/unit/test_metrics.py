@@ -16,6 +16,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_is_learner",
     "respraft_members",
     "respraft_voters",
+    "respraft_unloadable_items",
     "respraft_membership_changing",
     "respraft_term",
     "respraft_commit_index",

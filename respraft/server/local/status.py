@@ -87,7 +87,9 @@ class NodeStatus:
     clock_ms: int
     """Unix time by the clock of this node."""
     data_differs: bool
-    """The nodes have different data, and no majority has the same (`comparing.py`)."""
+    """The nodes have different data, and no majority has the same (`comparing.py`, `divergence.py`)."""
+    unloadable_items: int
+    """Stored users, settings and function libraries that this node cannot load."""
     snapshot_index: Index
     """Last log entry that the state on disk contains; 0 if it contains none."""
     snapshot_term: Term

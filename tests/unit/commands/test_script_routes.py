@@ -201,9 +201,11 @@ def test_a_stored_library_that_cannot_be_loaded_disables_only_itself(
         assert session.run("FUNCTION", "LIST")[-1][b"library_name"] == b"good"
     [line] = caplog.messages
     assert "the stored function library 'bad' cannot be loaded" in line
+    assert session.machine.unloadable_items() == 1
     if remedy == "DELETE":
         assert session.run("FUNCTION", "DELETE", "bad") == OK
         assert session.run("FCALL", "g", 0) == ReplyError("ERR", "Function not found")
     else:
         assert session.run("FUNCTION", "LOAD", "REPLACE", LIBRARY % ("bad", "g", "return 3")) == b"bad"
         assert session.run("FCALL", "g", 0) == 3
+    assert session.machine.unloadable_items() == 0

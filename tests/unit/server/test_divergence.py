@@ -10,6 +10,7 @@ from respraft.replica import applier
 from respraft.replica.features import FEATURE_LEVEL
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.resp.replies import RESP3, encode
+from respraft.scripts.interpreter import Limits
 from respraft.server.divergence import PATIENCE_S, Divergence
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.test_replaced_state import Standin
@@ -209,3 +210,22 @@ def test_a_reply_that_cannot_be_encoded_is_an_internal_error_and_stops_no_node()
     machine = cluster_of(1).nodes[1].machine
     assert machine.checksum([object()], 7) == 7
     assert machine.meter.internal_errors == 1
+
+
+def test_a_script_that_writes_something_else_differs_although_its_reply_is_the_same():
+    cluster = cluster_of()
+    checks = Checks(cluster)
+    script = [b"EVAL", b"redis.call('SET', 'copy', redis.call('GET', 'n'))", b"0"]
+    ask(cluster, 1, "SET n 1", script)
+    falsify(cluster.nodes[2], b"SET", b"n", b"41")
+    assert checks.exchange() == []
+    assert ask(cluster, 1, script) == [None]
+    assert checks.exchange() == [2]
+
+
+def test_a_script_that_runs_again_on_one_node_has_the_same_fingerprint():
+    cluster = cluster_of()
+    cluster.nodes[2].machine._execution.scripting.limits = Limits(first_try_bytes=2 << 20)
+    script = b"redis.call('INCR', 'n') return #string.rep('x', 3000000)"
+    assert ask(cluster, 1, [b"EVAL", script, b"0"]) == [3_000_000]
+    assert len(set(newest(cluster))) == 1

@@ -97,6 +97,7 @@ STATUS = NodeStatus(
     disk_free_bytes=5_000_000_000,
     disk_full=False,
     data_differs=False,
+    unloadable_items=0,
     clock_ms=1_700_000_000_123,
     snapshot_index=35,
     snapshot_term=2,

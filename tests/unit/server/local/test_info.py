@@ -186,6 +186,7 @@ def test_the_raft_section_has_the_names_of_redisraft() -> None:
         "raft_disk_free_bytes": "5000000000",
         "raft_disk_full": "no",
         "raft_data_differs": "no",
+        "raft_unloadable_items": "0",
         "raft_clock_ms": "1700000000123",
         "raft_fsync_count": "30",
         "raft_fsync_max_microseconds": "900",
