@@ -295,14 +295,17 @@ class _Runner:
             if isinstance(compiled, bytes):
                 return compiled
             try:
-                return self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
+                result = self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
+                # An overflow can hide that the memory has run out, if the sandbox has no stack to notice it.
+                if not self.state.has_overflowed or _reason(result):
+                    return result
             except OutOfMemory as error:
                 self._renew()
                 if is_new and isinstance(error, OutOfMemoryLate):
                     raise _TooMuchFor010 from None
-                host.undo()
             finally:
                 self._tidy()
+            host.undo()
         state = self._fresh = State(self._limits.memory_bytes, self._keys)
         try:
             compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)

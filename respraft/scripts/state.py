@@ -45,7 +45,7 @@ PLAIN_KEYS: Final = b"plain"
 """A state in which a run stops with the reason "keys" at a key that is neither a string nor a number."""
 
 STAND_INS: Final = b"stand-ins"
-"""A state in which strings stand in for tables and functions as keys (`sandbox/stand_ins.lua`)."""
+"""A state in which numbers stand in for tables and functions as keys (`sandbox/stand_ins.lua`)."""
 
 ADDRESSES: Final = b"addresses"
 """A state that hashes such keys by their addresses, as releases 0.1.0 and 0.2.0 do."""

@@ -21,6 +21,7 @@ local spent, work_max = 0, math.huge
 local odd_keys, doubles, deleted = 0, 0, 0 -- In tables.
 local next_sample, drawn = 0, 1 -- See `core.made`.
 local stopped = false
+local first_reason -- It outlasts `stopped`, because a tick can come while `end_run` resets that.
 local price = 1 -- What an instruction costs.
 local long_strings = 0
 local call_units, earning_calls_max = core.call_units, core.earning_calls_max
@@ -28,15 +29,16 @@ local earning_calls = 0 -- How many more calls raise the limit in this run.
 
 local OWN_PRICE = 1 / 6 -- The slowest instructions of scripts take much longer than those of the sandbox.
 
--- A tick is lost if it comes between reading and writing `spent`, and a loop can have all its ticks there. So the
--- ticks have a limit of their own. It leaves room for the instructions that do not count.
+-- A tick is lost if it comes between reading and writing `spent`, and a loop can have all its ticks there. So
+-- the ticks have a limit of their own. It leaves room for the instructions that do not count.
 local INSTRUCTIONS_PER_UNIT_MAX = 12
 local ticks_max, ticks_left = 0, math.huge
 
 local tick
 
 local function stop(reason)
-  stopped, ticks_left = stopped or reason, 0
+  first_reason = first_reason or reason
+  stopped, ticks_left = first_reason, 0
   sethook(tick, "", period) -- What still runs has a whole period, and no more.
   error(STOPPED, 0)
 end
@@ -87,7 +89,7 @@ end
 -- on every node.
 function core.begin(units, seed)
   sethook(tick, "", period) -- What is left of the last period must not end behind the next line.
-  spent, work_max, stopped = 0, units, false
+  spent, work_max, stopped, first_reason = 0, units, false, nil
   odd_keys, doubles, deleted = 0, 0, 0
   earning_calls = earning_calls_max
   ticks_max = (units + earning_calls_max * call_units) * INSTRUCTIONS_PER_UNIT_MAX / period

@@ -2,7 +2,7 @@
 --
 -- Lua hashes an object by its address, which differs between nodes. Once it was a key, the addresses decide the
 -- order of all keys of that table, when the table grows, and so `#` of a list with holes. Therefore no object
--- gets into a table here. A string stands in for it, which has the number of the object in this run.
+-- gets into a table here. A number stands in for it, which says when this run first used it as a key.
 --
 -- That slows down each `t[k]`. So only a run that has stored an object is repeated with this file.
 
@@ -12,7 +12,7 @@ local getmetatable, next, rawget, rawset, type = debug.getmetatable, next, rawge
 local object_keys, weigh = core.object_keys, core.weigh
 
 local OBJECTS = { table = true, ["function"] = true, thread = true, userdata = true }
-local PREFIX = "\0\255stand-in\254\0"
+local STEP = -2 ^ -900 -- No script has multiples of this as keys, and `table.maxn` ignores them.
 local CHAIN_MAX = 100 -- Lua follows so many metatables.
 
 -- The instructions that this file adds to an operation do not count.
@@ -37,7 +37,7 @@ end
 local function new_stand_in(object)
   refund(NEW_REFUND)
   count = count + 1
-  local stand_in = PREFIX .. count
+  local stand_in = STEP * count
   stand_ins[object], objects[stand_in] = stand_in, object
   return stand_in
 end

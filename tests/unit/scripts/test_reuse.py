@@ -204,3 +204,19 @@ def test_the_second_function_of_xpcall_ends_if_the_hook_overflows_the_stack() ->
 def test_the_second_function_of_xpcall_gets_an_overflow() -> None:
     script = RECURSE + "return {select(2, xpcall(f, string.upper)), select(2, xpcall(f, error))}"
     assert run(Interpreter(), script) == [b"USER_SCRIPT:1: STACK OVERFLOW", b"error in error handling"]
+
+
+def test_a_run_that_begins_again_keeps_its_reason_wherever_the_next_tick_comes() -> None:
+    """The handlers that unwind a stopped run take a different number of instructions at each depth."""
+    interpreter = Interpreter()
+    script = """
+        local function down(n)
+            if n > 0 then (''):gsub('', function() down(n - 1) end) return end
+            %s(function() local t = {[{}] = 1} end, type)
+        end
+        down(tonumber(ARGV[1]))
+        return 1
+    """
+    for catch in ("xpcall", "pcall"):
+        for depth in range(194):
+            assert run(interpreter, script % catch, arguments=[b"%d" % depth]) == 1
