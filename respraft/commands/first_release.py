@@ -133,6 +133,7 @@ def replay(
                 _WRITES[name](entry, args)
             keyspace.journal.clear()
         undo(keyspace.journal)
+        keyspace.unpin()
 
 
 def _require(condition: object) -> None:

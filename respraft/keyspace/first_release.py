@@ -61,6 +61,9 @@ CONVERSION_LEVEL: Final = 3
 WRITE_BYTES: Final = 4 << 20
 """Memory for the rows of one write, besides those of its last key."""
 
+WRITES_PER_FLUSH: Final = 16
+"""Bounds the memory of the store, and the work that a crash repeats."""
+
 ENTRIES_AT_ONCE: Final = 256
 """Entries of the expiry index whose records are read in one call."""
 
@@ -104,13 +107,15 @@ def _convert(store: StateStore) -> None:
     if _has_old_rows(store):
         _log.info("converting the data of the first release (e3e9476). This reads every key once")
         rows: _Change = {}
-        size = 0
+        size = writes = 0
         for change in _changes(store):
             rows |= change
             size += sum([ROW_OVERHEAD_BYTES + len(key) + len(value or b"") for key, value in change.items()])
             if size >= WRITE_BYTES:
                 store.write(rows)
-                rows, size = {}, 0
+                rows, size, writes = {}, 0, writes + 1
+                if writes % WRITES_PER_FLUSH == 0:
+                    store.flush()
         store.write(rows)
         _log.info("the data of the first release is converted")
     store.write({KEY_OF_CONVERSION: None})
