@@ -281,9 +281,13 @@ class Database:
         if has_large and len(rows) < len(keys):
             self._drop_overwritten(keys, records, rows)
         before = self.records.replace_many(rows)
-        replaced = list(filter(None, before))
-        self.count += len(before) - len(replaced)
-        if replaced and max(replaced)[0] & _SPECIAL:  # These are the highest bits of a record.
+        flags = 0
+        for old in before:
+            if old is None:
+                self.count += 1
+            else:
+                flags |= old[0]
+        if flags & _SPECIAL:
             self._forget_replaced(rows, before)
         if deadlines is not None:
             self._add_deadlines(rows)

@@ -140,7 +140,9 @@ class Elements:
 
     def names(self) -> Iterator[bytes]:
         """Yield all names, without reading values. Nothing may change meanwhile."""
-        return (key[PLACE_BYTES:] for key in self._rows.keys())  # noqa: SIM118 - not a dictionary
+        # No generator expression: mypyc would read all rows at once, and charge them.
+        for key in self._rows.keys():  # noqa: SIM118 - not a dictionary
+            yield key[PLACE_BYTES:]
 
     def items_at(self, positions: list[int]) -> list[tuple[bytes, bytes]]:
         """Return name and value of the elements at some positions, which are in ascending order and may
