@@ -8,6 +8,9 @@ modules cannot be compiled (tests/unit/test_build.py checks the first two):
 * Modules whose classes are the base of an interpreted class.
 * Modules with the functions of commands. They must have the same result on every node, and mypyc has bugs:
   version 2.4 raises SystemError for a slice of bytes that ends before it begins, which GETRANGE used.
+
+mypyc turns a generator expression into a list. So a compiled module must not return one over rows: it would
+read and charge all of them, and a compiled node would differ from an interpreted one.
 """
 
 import os

@@ -26,8 +26,9 @@ import yaml
 from respraft import config as configuration
 from respraft.commands.definition import Definition
 from respraft.commands.documentation import PUBLISHED_PATH, group, summary, syntax
-from respraft.commands.limits import READ_WORK_MAX, TRANSACTION_WORK_MAX, WRITE_WORK_MAX
+from respraft.commands.limits import COMMAND_BYTES_MAX, READ_WORK_MAX, TRANSACTION_WORK_MAX, WRITE_WORK_MAX
 from respraft.commands.transactions import COMMANDS_MAX
+from respraft.keyspace.budget import TOUCHED_PER_HELD
 from respraft.server.local import COMMANDS
 from respraft.server.patterns import CHANNEL_BYTES_MAX
 from respraft.server.tracking import PREFIXES_MAX
@@ -105,6 +106,10 @@ All commands of a transaction share these limits, and so do all commands of a sc
 counts as more elements than it uses. A transaction can use {TRANSACTION_WORK_MAX:,} elements. So it can have
 {COMMANDS_MAX:,} commands such as SET or HSET, but only 60,000 LPUSH, or 40,000 ZADD. It can have
 {WORDS_MAX:,} arguments and 64 MiB in total.
+
+A command, transaction or script can write {COMMAND_BYTES_MAX >> 20} MiB of elements, and its reply can be as
+long. One command can keep as much in memory, and copy or search {TOUCHED_PER_HELD} times as much. If it needs
+more, it is refused, and changes nothing.
 
 A connection can have {WATCHED_MAX:,} keys under WATCH, and can wait for {KEYS_MAX:,} lists, sorted sets or
 streams. Its subscriptions can take 64 MiB of memory. This is enough for 100,000 channels with short names. A

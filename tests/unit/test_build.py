@@ -44,6 +44,15 @@ def test_compiled_modules_define_no_structs(name: str) -> None:
         assert not (slots and generic), f"{node.name}: mypyc cannot make a generic dataclass with slots"
 
 
+@pytest.mark.parametrize("name", [name for name in MODULES if "/keyspace/" in name or "/commands/" in name])
+def test_compiled_modules_keep_no_generator_expression_over_rows(name):
+    for node in ast.walk(ast.parse((PROJECT / name).read_text(encoding="utf-8"))):
+        if isinstance(node, ast.Return | ast.Assign):
+            assert not isinstance(node.value, ast.GeneratorExp), (
+                f"line {node.lineno}: mypyc makes a list of it"
+            )
+
+
 @pytest.mark.parametrize("name", INTERPRETED)
 def test_no_interpreted_class_has_a_compiled_base(name: str) -> None:
     homes = {
