@@ -44,7 +44,7 @@ def test_compiled_modules_define_no_structs(name: str) -> None:
         assert not (slots and generic), f"{node.name}: mypyc cannot make a generic dataclass with slots"
 
 
-@pytest.mark.parametrize("name", [name for name in MODULES if "/keyspace/" in name or "/commands/" in name])
+@pytest.mark.parametrize("name", [name for name in COMPILED if "/keyspace/" in name or "/commands/" in name])
 def test_compiled_modules_keep_no_generator_expression_over_rows(name):
     for node in ast.walk(ast.parse((PROJECT / name).read_text(encoding="utf-8"))):
         if isinstance(node, ast.Return | ast.Assign):
