@@ -78,8 +78,11 @@ TOGETHER_BYTES_MAX: Final = 16 << 20
 """Memory of the clients whose tries may be one transaction."""
 
 BARRIER_PAUSE_S: Final = 0.01
-"""Time between two barriers for new clients. The workers of a busy queue get an element before, so they need
-none."""
+"""Average time between two barriers for new clients. The workers of a busy queue get an element before, so
+they need none."""
+
+BARRIERS_AT_ONCE: Final = 100
+"""So many barriers need no pause after a quiet time. Until its barrier, INFO does not count a client."""
 
 RETRY_S: Final = 0.1
 """Pause after a try that was refused and not executed, for instance because there is no leader."""
@@ -140,7 +143,7 @@ class WaitingRoom:
         self._keys_bytes_max = keys_bytes_max
         self._checks = False  # `_check` is going to run.
         self._new: dict[Waiter, None] = {}  # They need a barrier.
-        self._pauses = False  # `_ask_for_new` is going to run.
+        self._barriers_left = BARRIERS_AT_ONCE  # If it is lower, `_allow_barrier` is going to run.
 
     def __len__(self) -> int:
         return sum([waiter.waited for waiter in self._by_client.values()])
@@ -284,7 +287,7 @@ class WaitingRoom:
             self._try_new(waiter)
         else:
             self._new[waiter] = None
-            if not self._pauses:
+            if self._barriers_left:
                 self._ask_for_new()
 
     def _try_new(self, waiter: Waiter) -> None:
@@ -307,10 +310,17 @@ class WaitingRoom:
         """Request one barrier for all new clients, unless they are tried or served already."""
         waiters = [waiter for waiter in self._new if waiter.tried is None and not waiter.waited]
         self._new = {}
-        self._pauses = bool(waiters)
         if waiters:
-            self._loop.call_later(BARRIER_PAUSE_S, self._ask_for_new)
+            if self._barriers_left == BARRIERS_AT_ONCE:
+                self._loop.call_later(BARRIER_PAUSE_S, self._allow_barrier)
+            self._barriers_left -= 1
             self._submit(Request(waiters, partial(self._look, late=False), self._fail), [], [])
+
+    def _allow_barrier(self) -> None:
+        self._barriers_left += 1
+        if self._barriers_left < BARRIERS_AT_ONCE:
+            self._loop.call_later(BARRIER_PAUSE_S, self._allow_barrier)
+        self._ask_for_new()
 
     def _end(self, waiter: Waiter) -> None:
         """The time of a client is over. Look for the last time, behind a barrier."""

@@ -23,6 +23,7 @@ from respraft.server.refusals import refusal_error
 from respraft.server.waiter import KEY_BYTES
 from respraft.server.waiting import (
     BARRIER_PAUSE_S,
+    BARRIERS_AT_ONCE,
     CHECK_S,
     KEYS_BYTES_MAX,
     KEYS_MAX,
@@ -589,13 +590,28 @@ def test_a_blocked_client_needs_one_barrier_and_then_nothing(line: str) -> None:
 
 def test_workers_of_a_busy_queue_need_one_try_for_each_element_and_few_barriers() -> None:
     node = Node()
-    for _ in range(100):
+    for _ in range(3 * BARRIERS_AT_ONCE):
         node.stands_still = True
         reply = node.wait("BLPOP a 0")
         node.go_on()
         node.push("RPUSH a x")
         assert reply.reply == [b"a", b"x"]
-    assert (node.tries, node.barriers) == (200, 1)
+    assert (node.tries, node.barriers) == (6 * BARRIERS_AT_ONCE, BARRIERS_AT_ONCE)
+
+
+def test_clients_count_as_blocked_without_a_pause_unless_very_many_arrive() -> None:
+    node = Node()
+    for _ in range(2):
+        before = len(node.room)
+        for number in range(1, BARRIERS_AT_ONCE + 3):
+            node.stands_still = True
+            node.wait("BLPOP a 0")
+            node.go_on()
+            assert len(node.room) == before + min(number, BARRIERS_AT_ONCE)
+        node.sleep(BARRIER_PAUSE_S)
+        assert len(node.room) == before + BARRIERS_AT_ONCE + 2
+        for _ in range(2 * BARRIERS_AT_ONCE):
+            node.sleep(BARRIER_PAUSE_S)
 
 
 def test_only_consumers_for_whom_there_are_entries_are_tried() -> None:
