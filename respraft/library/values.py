@@ -19,7 +19,8 @@ This is not pickle, because snapshots come over the network: decoding calls no f
 import importlib
 import sys
 from abc import ABC
-from collections import Counter, OrderedDict, defaultdict, deque
+from array import array
+from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defaultdict, deque
 from enum import Enum
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, Final, Generic
@@ -31,6 +32,7 @@ _PLAIN: Final = (type(None), bool, int, float, str, bytes)
 _KINDS: Final[tuple[type, ...]] = (
     *(list, dict, set, tuple, frozenset, bytearray),
     *(deque, defaultdict, OrderedDict, Counter, SimpleNamespace, object),
+    *(array, ChainMap, UserDict, UserList),
 )
 """The classes of the standard library that can be stored. Snapshots name them by their position."""
 
@@ -90,7 +92,7 @@ class Form:
             return None if kind is object else kind
         if hasattr(kind, "own_commands") or hasattr(kind, "__del__"):
             return None  # A machine, or the owner of a resource.
-        if all(each in (*_KINDS, ABC, Generic) or is_own(each, self._machine) for each in kind.__mro__):
+        if all(each in _KINDS or _is_abstract(each) or is_own(each, self._machine) for each in kind.__mro__):
             return next(each for each in kind.__mro__ if each in _KINDS)
         return None
 
@@ -163,6 +165,10 @@ class Form:
             raise TypeError(f"attribute {self._name} contains a {kind.__name__}, which cannot be restored")
         if base in (tuple, frozenset):
             value = base.__new__(kind, [self._value(item) for item in items])
+        elif base is array:
+            typecode, *numbers = [self._value(item) for item in items]
+            value = base.__new__(kind, typecode, numbers)
+            self._made.append(value)
         else:
             value = base.__new__(kind)
             self._made.append(value)
@@ -221,6 +227,11 @@ def attributes_of(value: object) -> dict[str, Any]:
     return {**getattr(value, "__dict__", {}), **slots}
 
 
+def _is_abstract(kind: type) -> bool:
+    """Tell whether a base class adds no content to its objects."""
+    return kind in (ABC, Generic) or (kind.__module__ == "collections.abc" and "__init__" not in vars(kind))
+
+
 def _hashes_by_identity(kind: Any) -> bool:
     return kind.__hash__ is object.__hash__
 
@@ -232,6 +243,8 @@ def _items_of(value: Any, base: Any) -> list[Any]:
         return sorted(value, key=repr)  # Equal sets get equal trees.
     if base is bytearray:
         return [bytes(value)]
+    if base is array:
+        return [value.typecode, *value]
     if base is deque:
         return [value.maxlen, *value]
     return list(base.__iter__(value)) if base in (list, tuple) else []

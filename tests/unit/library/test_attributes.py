@@ -6,8 +6,9 @@ import enum
 import json
 import logging
 import threading
-from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable
+from array import array
+from collections import ChainMap, Counter, OrderedDict, UserDict, UserList, defaultdict, deque
+from collections.abc import Callable, Iterable, Sized
 from dataclasses import dataclass, field
 from decimal import Decimal
 from types import MappingProxyType, SimpleNamespace
@@ -65,6 +66,16 @@ class Table(dict[Any, Any]):
     pass
 
 
+class Register(UserDict[Any, Any]):
+    pass
+
+
+@dataclass
+class Heap(Box, Sized):
+    def __len__(self) -> int:
+        return len(self.things)
+
+
 class Colour(enum.Enum):
     RED = 1
 
@@ -89,6 +100,11 @@ DEFAULTS: list[tuple[Callable[[], Any], Callable[[Any, int], object]]] = [
     (dict, _set),
     (OrderedDict, _set),
     (Table, _set),
+    (Register, _set),
+    (ChainMap, _set),
+    (UserList, _append),
+    (lambda: array("q"), _append),
+    (Heap, _append_inside),
     (lambda: {"price": Decimal(1), "function": len}, _set),
     (Counter, lambda value, number: value.update([number % 2])),
     (lambda: defaultdict(lambda: defaultdict(list)), lambda value, number: value[number % 2][0].append(1)),
