@@ -36,6 +36,7 @@ from respraft.commands.limits import (
     COMMAND_BYTES_MAX,
     ENTRY_BYTES_MAX,
     ENTRY_READ_BYTES_MAX,
+    ENTRY_READ_WORK_MAX,
     ENTRY_WORK_MAX,
     READ_BYTES_MAX,
     READ_COMMAND_BYTES,
@@ -153,6 +154,7 @@ class Execution:
         revision = index << PLACE_BITS
         replies: list[Reply] = []
         reads_left, replies_left, done = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX, 0
+        scripts_left = ENTRY_READ_WORK_MAX
         # Reads run on this node alone. So nothing that they do may count against the writes.
         for place, (position, database, request) in enumerate(reads):
             done = self._run_writes(writes, revision, done, position, replies)
@@ -162,13 +164,14 @@ class Execution:
             context.user = found.users[place] if found.users else None
             context.request = request
             self._meter.lookups.begin()
-            ran = reads_left >= 0 and replies_left >= 0
+            ran = reads_left >= 0 and replies_left >= 0 and scripts_left >= 0
             replies.append(
                 self._run_read(found.definitions[place], found.commands[place]) if ran else _READS_TOO_LONG
             )
             self._meter.lookups.end()
             reads_left -= self._cost_of_read()
             replies_left -= max(self._replied, self._budget.used)
+            scripts_left -= self.scripting.read_work
         self._run_writes(writes, revision, done, len(commands), replies)
         return replies
 
@@ -510,7 +513,7 @@ class Execution:
             cost = max(self._cost_of_read(), self._replied, self._budget.used)
             if cost > HEAVY_BYTES:
                 self._meter.heavy.append(calls.commands[position])
-            left -= READ_COMMAND_BYTES + cost
+            left -= READ_COMMAND_BYTES + cost + self.scripting.read_work * READ_ELEMENT_BYTES
             position += 1
         return replies
 

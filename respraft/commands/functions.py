@@ -168,7 +168,8 @@ def list_(ctx: Context, args: Args) -> Reply:
 @command("FUNCTION|DUMP", arity=2, flags=NO_SCRIPT, kind=Kind.READ)
 def dump(ctx: Context, _args: Args) -> Reply:
     """Return all libraries in the format of Redis."""
-    codes = library_codes(ctx.scripting.libraries)
+    codes = [library.code for library in _libraries(ctx).values()]
+    ctx.spend_more_bytes(sum(map(len, codes)))  # They are compressed.
     return seal(b"".join([bytes((_LIBRARY,)) + encode_string(code) for code in codes]))
 
 
@@ -245,6 +246,7 @@ def _call(ctx: Context, args: Args, *, must_read: bool) -> Reply:
     if found is None:
         scripting.report_unloadable(library, _DAMAGED)
         raise not_loadable(library)
+    ctx.budget.touch(len(found.code))
 
     keys = number_of_keys(args)
     interpreter, report = scripting.interpreter, partial(scripting.report_unloadable, library)
@@ -289,7 +291,7 @@ def _load(ctx: Context, code: bytes, *, replace: bool) -> bytes:
             raise
         raise ReplyError("ERR", "Error registering functions: ERR FUNCTION LOAD timeout") from None
     finally:
-        ctx.scripting.running = False
+        ctx.scripting.end_library()
     functions = [(each.name, each.description, list(each.flags)) for each in library.functions]
     for function, _, flags in functions:
         if _key_of(function) in libraries:
@@ -328,12 +330,16 @@ def library_codes(texts: Texts) -> list[bytes]:
 
 
 def _libraries(ctx: Context) -> Mapping[bytes, _Stored]:
+    """Return all libraries that can be loaded, and charge for decoding them."""
     libraries = {}
     for name, library in _by_name(ctx.scripting.libraries).items():
         if library is None:
             ctx.scripting.report_unloadable(name, _DAMAGED)
-        else:
-            libraries[name] = library
+            continue
+        ctx.budget.touch(len(library.code))
+        if ctx.charges_bytes:
+            ctx.spend(1 + len(library.functions))
+        libraries[name] = library
     return libraries
 
 

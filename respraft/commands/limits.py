@@ -30,6 +30,10 @@ ENTRY_READ_BYTES_MAX: Final = 64 << 20
 """Bytes of records that the reads of one entry may look at: 0.2 s on one node. They cannot run later, because
 they must not see the writes behind them."""
 
+ENTRY_READ_WORK_MAX: Final = 20 * WRITE_WORK_MAX
+"""What the scripts among these reads may compute, in elements: 4 s on one node at worst. A batch of 4,096
+scripts may spend 5,000 instructions on each."""
+
 READ_BYTES_MAX: Final = 4 << 20
 """Bytes of records that the reads of one call look at; one more command still runs. Replies are copied twice
 on their way to a client: 10 ms."""

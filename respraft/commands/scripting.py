@@ -35,7 +35,8 @@ from respraft.scripts.strings import TOO_MANY_UNITS
 
 SCRIPTS_LEVEL: Final = 3
 """The feature level from which ACL rules hold for SELECT and TIME in scripts, each script of an entry has
-random numbers of its own, and scripts can go through tables that have tables as keys."""
+random numbers of its own, scripts can go through tables that have tables as keys, and loading a library
+counts as work of its entry."""
 
 READERS_MAX: Final = 10_000
 """Scripts that `Scripting.has_read` remembers."""
@@ -157,6 +158,8 @@ class Scripting:
         """Libraries that the log has reported, with their revision at that time."""
         self.writes_checksum = 0
         """Of the writes that the scripts of the present log entry have called, for the fingerprint."""
+        self.read_work = 0
+        """What the scripts of the present read have computed, in elements."""
         # Of the present script.
         self._is_guessed = False
         """It may write, but runs without a log entry. It must not be able to tell that."""
@@ -245,6 +248,7 @@ class Scripting:
     def begin_read(self) -> None:
         """Begin a read. All reads have the same revision."""
         self._revision = -1
+        self.read_work = 0
 
     def begin_script(self, *, read_only: bool) -> None:
         """Begin a script.
@@ -295,13 +299,24 @@ class Scripting:
         if ctx.database != database:
             ctx.use(database)
         if ctx.revision:
-            spent = self._work_left - self.interpreter.work_left
-            ctx.entry_work_left -= spent // UNITS_PER_ELEMENT
+            ctx.entry_work_left -= self._work_done()
             self._learn(args[1])
+        else:
+            self.read_work += self._work_done()
         if self._has_read:
             self._readers[ctx.revision or -id(ctx.request)] = None
             if len(self._readers) > READERS_MAX:
                 self._readers = dict.fromkeys(islice(self._readers, READERS_MAX // 2, None))
+
+    def end_library(self) -> None:
+        """End the run of a library that is being loaded."""
+        self.running = False
+        if self._ctx.level >= SCRIPTS_LEVEL:
+            self._ctx.entry_work_left -= self._work_done()
+
+    def _work_done(self) -> int:
+        """Return what the present script has computed, in elements."""
+        return (self._work_left - self.interpreter.work_left) // UNITS_PER_ELEMENT
 
     def _learn(self, name: bytes) -> None:
         """Count how often a script has not written. Nodes may know different things."""
