@@ -32,6 +32,13 @@ queue adds hundreds of jobs at once, with a script for each."""
 RUN_UNITS: Final = 50
 """What each run costs besides its own work."""
 
+NEW_STATE_UNITS: Final = 10_000
+"""What a run costs besides if it needs a new Lua state, from feature level 3."""
+
+OBJECT_KEYS_FACTOR: Final = 10
+"""A run that stops at an object key ends its Lua state if it has allocated much. Nodes measure that
+differently. So it pays its own work this many times instead, up to NEW_STATE_UNITS."""
+
 MEMORY_BYTES_MAX: Final = 64 << 20
 """What one run may allocate. Nothing is freed before its end, so this bounds the work for allocating, too."""
 
@@ -214,6 +221,8 @@ class Interpreter:
         """
         host.undo()
         result = self._use(STAND_INS).run(self, called, text, words, keys, host, seed)
+        if not self.like_0_2_0 and isinstance(result, tuple):
+            self.work_left -= min(NEW_STATE_UNITS, OBJECT_KEYS_FACTOR * (RUN_UNITS + int(result[0])))
         if (
             self.like_0_2_0
             and not self._running.needs_stand_ins
@@ -233,6 +242,10 @@ class Interpreter:
 def _reason(result: tuple[Any, ...] | bytes) -> Any:
     """Return why a run has failed (`finish` in `sandbox/run.lua`), or None."""
     return result[-1] if isinstance(result, tuple) and len(result) > SIMPLE and result[1] is False else None
+
+
+def _is_stopped(result: tuple[Any, ...]) -> bool:
+    return _reason(result) not in (None, False, b"library")
 
 
 def _not_compiled(mistake: bytes) -> ReplyError:
@@ -297,7 +310,7 @@ class _Runner:
             try:
                 result = self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
                 # An overflow can hide that the memory has run out, if the sandbox has no stack to notice it.
-                if not self.state.has_overflowed or _reason(result):
+                if not self.state.has_overflowed or _is_stopped(result):
                     return result
             except OutOfMemory as error:
                 self._renew()
@@ -309,7 +322,11 @@ class _Runner:
         state = self._fresh = State(self._limits.memory_bytes, self._keys)
         try:
             compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)
-            return self._run_in(state, owner, compiled, called, words, keys, host, seed)
+            result = self._run_in(state, owner, compiled, called, words, keys, host, seed)
+            # All nodes get here after an overflow, but not all for lack of memory.
+            if state.has_overflowed and not _is_stopped(result) and not owner.like_0_2_0:
+                owner.work_left -= NEW_STATE_UNITS
+            return result
         finally:
             self._fresh = None
             state.close()

@@ -191,7 +191,6 @@ class State:
                 b"earning_calls_max": EARNING_CALLS_MAX,
                 b"source": CHUNK_NAME,
                 b"keys": self._keys,
-                b"like_0_2_0": False,
                 b"host": runtime.table_from(host),
             }
         )
@@ -201,6 +200,7 @@ class State:
                 core[b"libraries"] = install(runtime, core[b"charge"], core[b"made"], core[b"object_keys"])
             if name != "stand_ins" or self._keys == STAND_INS:
                 load(_compiled_files()[name])(core)
+        core[b"be_like_0_2_0"](self._like_0_2_0)
         return core
 
     def close(self) -> None:
@@ -221,7 +221,8 @@ class State:
     def be_like_0_2_0(self, is_like: bool) -> None:
         """Choose whether the next runs end as in release 0.2.0 or an earlier one."""
         if is_like != self._like_0_2_0:
-            self._like_0_2_0 = self._core[b"like_0_2_0"] = is_like
+            self._like_0_2_0 = is_like
+            self._core[b"be_like_0_2_0"](is_like)
 
     def compile(self, source: bytes, name: bytes, *, library: bool = False) -> Any:
         """Return a Lua function, or the text of the mistake.
@@ -333,7 +334,7 @@ class State:
         """Look at a result that is a table or an error."""
         parts = self._take_parts()
         failure, self._failure = self._failure, None
-        is_stopped = len(result) > SIMPLE and result[1] is False and bool(result[-1])
+        is_stopped = len(result) > SIMPLE and result[1] is False and result[-1] not in (False, b"library")
         if is_stopped and self.used() - self.used_before >= OVERFLOW_BYTES_MIN:
             self._note_overflow()  # The code that notices it may have been stopped, too.
         if is_stopped and result[-1] == b"memory":

@@ -132,10 +132,11 @@ local COLLECTOR = {
   stop = 0,
 }
 
--- C reads an option up to its first zero byte.
+-- C reads an option up to its first zero byte. No option has 11 characters.
+local OPTION = "^" .. ("%Z?"):rep(11)
 setmetatable(COLLECTOR, {
   __index = function(_, option)
-    if type(option) == "string" then return rawget(COLLECTOR, core.native.match(option, "^%Z*")) end
+    if type(option) == "string" then return rawget(COLLECTOR, core.native.match(option, OPTION)) end
   end,
 })
 
@@ -156,6 +157,16 @@ function base.loadstring(...)
   if type(source) ~= "string" then return core.native.loadstring(...) end
   charge(#source)
   return core.compile(source, type(name) == "string" and name or source)
+end
+
+local loadstring_like_0_2_0 = base.loadstring
+
+-- The name becomes a part of the compiled code, and is copied for each error.
+local function loadstring(...)
+  local source, name = ...
+  if type(source) ~= "string" then return core.native.loadstring(...) end
+  if type(name) == "string" and name ~= source then charge(#name) end
+  return loadstring_like_0_2_0(...)
 end
 
 function base.load(reader, name)
@@ -246,6 +257,44 @@ core.locate = locate
 function core.locate_in(thread, message)
   return place(message, getinfo(thread, 0, "Sf"), getinfo(thread, 1, "Sn"), core.script_frame(1, thread))
 end
+
+-- These functions charge for their result. If one fails, what it has joined so far lies on its stack. Only the
+-- stack of a C function is the same on all nodes: the registers of a Lua function hold leftovers.
+local JOINING = { [string.format] = true, [table.concat] = true }
+local getlocal = debug.getlocal
+
+-- Charge for an error that the script catches. `level` is that of `raised`, as the caller of this function counts.
+local function charge_failure(message, raised, level, thread)
+  if type(message) == "string" then core.charge_bytes(#message) end
+  if not (raised and JOINING[raised.func]) then return end
+  for index = 1, math.huge do
+    local name, value
+    if thread then name, value = getlocal(thread, level, index) else name, value = getlocal(level + 1, index) end
+    if not name then return end
+    if type(value) == "string" then core.charge_characters(#value) end
+  end
+end
+
+local locate_like_0_2_0, locate_in_like_0_2_0 = locate, core.locate_in
+
+local function charge_and_locate(message)
+  local raised = getinfo(3, "Sf")
+  message = place(message, raised, getinfo(4, "Sn"), core.script_frame(4))
+  charge_failure(message, raised, 3)
+  return message, nil
+end
+
+local function charge_and_locate_in(thread, message)
+  charge_failure(message, getinfo(thread, 0, "f"), 0, thread)
+  return locate_in_like_0_2_0(thread, message)
+end
+
+table.insert(core.switches, function(is_like_0_2_0)
+  locate = is_like_0_2_0 and locate_like_0_2_0 or charge_and_locate
+  core.locate_in = is_like_0_2_0 and locate_in_like_0_2_0 or charge_and_locate_in
+  base.loadstring = is_like_0_2_0 and loadstring_like_0_2_0 or loadstring
+  core.globals.loadstring = base.loadstring
+end)
 
 local function on_error(message)
   return locate(message), nil -- Not a tail call, so that the levels are right.

@@ -279,3 +279,11 @@ function core.check(message)
 end
 
 core.charge, core.stop = charge, stop
+
+-- Functions that exchange code when the feature level changes. A test in that code would be one more instruction.
+core.switches = {}
+
+function core.be_like_0_2_0(is_like)
+  core.like_0_2_0 = is_like
+  for index = 1, #core.switches do core.switches[index](is_like) end
+end

@@ -179,6 +179,45 @@ function tables.sort(...)
   return native.sort(...)
 end
 
+local sort_like_0_2_0 = tables.sort
+
+-- Do what `plain_cost` does for a list that has a metatable, or is not plain. Charge for one that is not plain:
+-- its function `__lt` may be one in C.
+local function raw_cost(contents, count)
+  local first, cost, is_plain = type(rawget(contents, 1)), count / 8, true
+  for index = 1, count do
+    local value = rawget(contents, index)
+    local kind = type(value)
+    if kind ~= first then is_plain = false end
+    if kind == "string" then cost = cost + comparison_cost(value, value) end
+  end
+  if is_plain and (first == "string" or first == "number") then return cost end
+  charge(cost * log(count))
+end
+
+local function sort(...)
+  local contents, compare = ...
+  check_writable(contents)
+  if type(contents) ~= "table" then return native.sort(...) end
+  local count = #contents
+  if type(compare) == "function" then
+    native.sort(contents, function(one, other) return compare(one, other) end)
+    return
+  end
+  if compare == nil and count > 1 then
+    local cost = getmetatable(contents) == nil and plain_cost(contents, count) or raw_cost(contents, count)
+    if cost then
+      if count > SHORT_LIST then shuffle(contents, count) end
+      charge(cost * log(count))
+    end
+  end
+  return native.sort(...)
+end
+
+table.insert(core.switches, function(is_like_0_2_0)
+  tables.sort = is_like_0_2_0 and sort_like_0_2_0 or sort
+end)
+
 function tables.maxn(...)
   local contents = ...
   if type(contents) ~= "table" then return native.maxn(...) end
