@@ -56,6 +56,9 @@ WRITES: Final = SimpleString("WRITES")
 SPELLINGS_MAX: Final = 1000
 """Names of commands whose definition a script finds at once."""
 
+NAME_BYTES_PER_UNIT: Final = 64
+"""The sandbox charges for the long words of a command, but not always for its name."""
+
 UNITS_PER_ELEMENT: Final = WORK_MAX // WRITE_WORK_MAX
 """Units of a script that take as long as a command takes for one element."""
 
@@ -437,6 +440,8 @@ class Scripting:
     def _call_checked(self, args: Args) -> Reply:
         ctx = self._ctx
         name = args[0].upper()
+        if len(name) > NAME_BYTES_PER_UNIT and ctx.level >= SCRIPTS_LEVEL:
+            self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         differs = name in _DIFFER_IN_READS
         if self._is_guessed and (differs or (name == b"XREAD" and b"+" in args)):  # Only reads know `+`.
             raise Writes

@@ -91,6 +91,15 @@ function strings.dump(...)
   return "\27Lua"
 end
 
+local dump_like_0_2_0, getfenv = strings.dump, debug.getfenv
+
+-- C only has to refuse wrong arguments. A function of a script is none, and may be long.
+local function dump(...)
+  local environment = type((...)) == "function" and getfenv((...))
+  if environment ~= core.environment and environment ~= core.library_environment then native.dump(...) end
+  return "\27Lua"
+end
+
 -- Tables.
 
 -- Each element may be a number, which becomes a text.
@@ -215,6 +224,7 @@ local function sort(...)
 end
 
 table.insert(core.switches, function(is_like_0_2_0)
+  strings.dump = is_like_0_2_0 and dump_like_0_2_0 or dump
   tables.sort = is_like_0_2_0 and sort_like_0_2_0 or sort
 end)
 

@@ -2,8 +2,10 @@
 
 import pytest
 
+from respraft.commands.scripting import SCRIPTS_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.scripts.interpreter import COMMAND_WORK_MAX, NEW_STATE_UNITS, Interpreter, Limits
+from tests.unit.commands.test_transactions import Session
 from tests.unit.scripts.host import run
 
 TEXT = "local s = ('x'):rep(1000000) "
@@ -26,6 +28,7 @@ def _cost(interpreter: Interpreter, script: str) -> int:
         (TEXT, "pcall(table.concat, {s, s, {}})"),
         (TEXT, "pcall(assert, false, s)"),
         (TEXT, "pcall(collectgarbage, s)"),
+        (TEXT, "local at = ('a'):find(s)"),
         (TEXT, "loadstring('', s:sub(1, 5000))"),
     ],
 )
@@ -56,3 +59,25 @@ def test_a_run_that_ends_its_lua_state_pays_for_a_new_one(script: str) -> None:
 def test_a_run_costs_the_same_on_a_node_that_begins_it_again_for_lack_of_memory(end: str) -> None:
     nodes = Interpreter(), Interpreter(Limits(first_try_bytes=1 << 20))
     assert len({_cost(node, TEXT + end) for node in nodes}) == 1
+
+
+def test_a_long_name_of_a_command_is_charged() -> None:
+    session = Session()
+    session.machine.use_level(SCRIPTS_LEVEL)
+    reply = session.run("EVAL", TEXT + "for i = 1, 100 do pcall(redis.call, s, 'key') end", 0)
+    assert isinstance(reply, ReplyError)
+    assert "too much work" in reply.text
+
+
+def test_a_loop_that_dumps_a_long_function_ends() -> None:
+    script = "local function f() " + "x = 1 " * 100_000 + "end while true do string.dump(f) end"
+    with pytest.raises(ReplyError, match="too much work"):
+        run(Interpreter(), script)
+
+
+@pytest.mark.parametrize("argument", ["function() end", "pcall", "type", "{}", ""])
+def test_dump_answers_as_in_release_0_2_0(argument: str) -> None:
+    interpreter, script = Interpreter(), f"return string.dump({argument})"
+    reply = run(interpreter, script)
+    interpreter.like_0_2_0 = True
+    assert run(interpreter, script) == reply
