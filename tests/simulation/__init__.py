@@ -10,7 +10,9 @@ byte, in any process.
 Read the modules in this order: `faults` (what a seed draws), `simulation` (the course of a run), `node`,
 `process`, `network`, `client`, `checkers` (one class for each property), `linearizability`, `mutations`
 (deliberate errors that the checkers must find). `operator.py` requests changes of the members and handovers.
-`states.py` simulates flushes and transfers of snapshots.
+`states.py` simulates flushes and transfers of snapshots. `sizes.py` and `habits.py` make the nodes differ,
+and `reference.py` checks that no result shows it. `workers.py` has the blocked clients, and `queues.py` their
+model.
 
 To add a fault, add a field to `Faults` and a method to `Chaos`. Add a checker for the property that the fault
 may break, and a mutation that this checker must find.

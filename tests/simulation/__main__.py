@@ -14,6 +14,7 @@ from typing import Final
 from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
+from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.simulation import TICKS, Result, Simulation, run_seed
@@ -23,7 +24,7 @@ EVENTS_OF_A_FAILURE: Final = 40
 """How many events are printed for each failed seed, if many seeds run. The printed command shows all of
 them."""
 FAILURES_SHOWN: Final = 3
-ALL_MUTATIONS: Final = MUTATIONS + STATE_MUTATIONS + REQUEST_MUTATIONS + COMMAND_MUTATIONS
+ALL_MUTATIONS: Final = MUTATIONS + STATE_MUTATIONS + REQUEST_MUTATIONS + COMMAND_MUTATIONS + LOCAL_MUTATIONS
 
 
 def main() -> int:
@@ -63,7 +64,7 @@ def _one(seed: int, ticks: int, events: int | None, kind: type[Simulation]) -> i
     result = simulation.run()
     for line in result.last_events:
         print(line)
-    print(simulation.faults)
+    print(simulation.faults, simulation.sizes, sep="\n")
     print(
         f"seed {seed}: {result.commands} commands, {result.entries} entries, {result.terms} leaders, "
         f"{result.lives} lives, {result.installs} installs, {result.changes} configurations; "

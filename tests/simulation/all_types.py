@@ -224,19 +224,6 @@ def _parts(line: str) -> list[Part]:
 
 COMMANDS: Final = [_parts(line) for line in LINES.split("\n") if line]
 
-WAITING: Final = {
-    b"list": (b"BLPOP", b"%b", b"0"),
-    b"sorted": (b"BZPOPMIN", b"%b", b"0"),
-    b"stream": (b"XREADGROUP", b"GROUP", b"g1", b"c1", b"COUNT", b"1", b"STREAMS", b"%b", b">"),
-}
-"""A command that waits for something in a key, by the kind of the key."""
-
-
-def waiting_command(key: bytes) -> list[bytes] | None:
-    """Return a command that waits for something in a key. None: there is none for its type."""
-    words = WAITING.get(key.rstrip(b"12"), ())
-    return [key if word == b"%b" else word for word in words] or None
-
 
 def draw_command(rng: random.Random, parts: Sequence[Part] | None = None) -> tuple[bytes, ...]:
     """Return a random command, or a random one that consists of these parts."""

@@ -329,6 +329,7 @@ class Chaos:
         def give_up() -> None:
             if node.replica.snapshots.state_is_wrong:
                 return  # It was paused, and has been told several times.
+            self._world.compare(node)  # The next state must not hide an error in this one.
             node.say("gives up its state")
             node.wake()
             node.replica.give_up_state()

@@ -8,8 +8,6 @@ from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import PLACE_BITS
 from respraft.keyspace.record import DATABASES, ELEMENTS, ORDERS, RECORDS, VALUES, decode_record, prefix_of
 from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import (
@@ -159,22 +157,6 @@ class LeaderCompleteness:
             assert there, f"n{node.id} leads term {own_term}, but lacks the committed entry {entry.index}"
 
 
-class SameEffects:
-    """Nodes that apply the same entry report the same effects, in the order of the log."""
-
-    def __init__(self) -> None:
-        self._known: dict[Index, list[KeyEffect]] = {}
-
-    def applied(self, node_id: NodeId, indexes: range, effects: Sequence[KeyEffect]) -> None:
-        """A node has applied the entries at `indexes`, and reports these effects."""
-        revisions = [effect.revision for effect in effects]
-        assert revisions == sorted(revisions), f"n{node_id} reports effects in another order than the log"
-        for index in indexes:
-            found = [effect for effect in effects if effect.revision >> PLACE_BITS == index]
-            known = self._known.setdefault(index, found)
-            assert found == known, f"entry {index}: n{node_id} reports {found}, another node {known}"
-
-
 class SameState:
     """Nodes that have applied the same entries have the same state, byte for byte."""
 
@@ -185,6 +167,19 @@ class SameState:
         """`digest` is a node's state after entry `index`."""
         known, other = self._digest_at.setdefault(index, (digest, node_id))
         assert known == digest, f"n{node_id} and n{other} have different states after entry {index}"
+
+
+class SameFingerprints:
+    """Nodes have the same fingerprint after the same entry, so no healthy node would give up its state."""
+
+    def __init__(self) -> None:
+        self._known: dict[Index, tuple[tuple[Index, int], NodeId]] = {}
+
+    def applied(self, node: SimulatedNode, index: Index) -> None:
+        """A node has applied the entries up to `index`."""
+        own = node.replica.fingerprints.since, node.replica.fingerprints.value
+        known, other = self._known.setdefault(index, (own, node.id))
+        assert own == known, f"n{node.id} and n{other} have different fingerprints after entry {index}"
 
 
 class Durability:
@@ -516,6 +511,7 @@ class ExactlyOnce:
         self._refused: set[bytes] = set()
         self._increments: dict[bytes, set[Reply]] = {}  # Replies, by counter.
         self.counts: dict[bytes, int] = {}  # Number of applied increments, by counter.
+        self._batches: dict[Index, bytes] = {}  # Those that must run, and that no node has applied yet.
 
     def committed(self, entry: Entry) -> None:
         """The next entry is committed."""
@@ -530,7 +526,13 @@ class ExactlyOnce:
             number, nonce, sequence = self._sessions.get(self._nodes.get(first, NOBODY), (0, 0, 0))
             if number == first and second == sequence + 1:
                 self._sessions[self._nodes[first]] = (number, nonce, second)
-                self._batch(*parse_commands(entry.payload))
+                self._batches[entry.index] = entry.payload
+
+    def executed(self, index: Index, count: int | None) -> None:
+        """The first node has applied an entry. If it ends after `count` commands, the others come again."""
+        if index in self._batches:
+            commands, databases = parse_commands(self._batches.pop(index))
+            self._batch(list(commands)[:count], databases)
 
     def configured(self, configuration: Configuration) -> None:
         """The members change. Later entries of other nodes are not applied."""

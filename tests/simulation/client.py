@@ -4,15 +4,13 @@ Each value is used in only one command. So a value in the log or in a reply iden
 it. DEL gets such a value as a second key. INCR has no value, so increments are counted.
 
 Commands on values of all types have databases of their own (`all_types.py`, `tests/elements.py`), and so have
-transactions and scripts (`tests/accounts.py`).
+transactions and scripts (`tests/accounts.py`), and large collections that come and go (`churn.py`).
 """
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, Final, Protocol
-
-import hiredis
 
 from respraft.commands.definition import Definition, Kind
 from respraft.commands.table import KEYSPACE
@@ -22,12 +20,12 @@ from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import RESP2, encode
 from tests.accounts import Accounts, Customer
 from tests.accounts import Operation as AccountOperation
 from tests.elements import Elements
-from tests.simulation import all_types
+from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation
+from tests.simulation.machine import as_sent
 from tests.simulation.node import SimulatedNode, World
 
 REGISTERS: Final = (b"r1", b"r2")
@@ -45,6 +43,15 @@ ELEMENTS_DATABASE: Final = 4
 """Its commands are those of `Elements`."""
 ACCOUNTS_DATABASE: Final = 5
 """Its operations are those of `Accounts`."""
+
+PRODUCING: Final = 0.3
+"""Share of groups that fill job queues, if the run has workers."""
+
+COSTLY_PAUSES: Final = 3
+"""After a group on large collections or job queues, a client pauses so many times as long."""
+
+TEXT_MAX: Final = 1000
+"""The trace has this much of a group's commands and of their replies."""
 
 Command = tuple[bytes, ...]
 
@@ -81,7 +88,8 @@ class Group:
         self.on_accounts = on_accounts
         self.operations: list[Operation] = []
         last: dict[bytes, Operation] = {}
-        for name, key, *rest in commands:
+        for name, *words in commands:
+            key, *rest = words or [b""]
             place = b"%s@%d" % (key, database)
             operation = Operation((name, place, *rest), client.history.stamp(), last.get(place))
             last[place] = operation
@@ -91,7 +99,7 @@ class Group:
         if self.on_accounts:
             return " / ".join(map(str, self.on_accounts))
         commands = b" / ".join(map(b" ".join, self.commands))
-        return f"{commands.decode(errors='replace')} @{self.database}"
+        return f"{commands[:TEXT_MAX].decode(errors='replace')} @{self.database}"
 
     def answered(self, answer: Answer) -> None:
         """The node has answered the group."""
@@ -100,13 +108,6 @@ class Group:
     def writes(self) -> list[Command]:
         """Return the commands that write."""
         return [command for command in self.commands if _writes(command)]
-
-
-def as_sent(reply: Any) -> Any:
-    """Return a reply as a client sees it."""
-    reader = hiredis.Reader()
-    reader.feed(encode(reply, RESP2))
-    return reader.gets()
 
 
 def _as_command(operation: AccountOperation) -> Command:
@@ -133,6 +134,8 @@ class History(Protocol):
 
     elements: Elements
     accounts: Accounts
+    jobs: Iterator[int]
+    """Numbers for the jobs in queues."""
 
     def stamp(self) -> int:
         """Return the next number in the order of all events."""
@@ -163,6 +166,7 @@ class Client:
         self._reads_only = self._rng.random() < world.faults.readers
         self._customer = Customer(history.accounts, b"client-%d" % number, self._rng)
         self._values = 0
+        self._was_costly = False
         self._stopped = False
 
     def start(self) -> None:
@@ -184,6 +188,7 @@ class Client:
     ) -> Group:
         """Send a group now. The node must be up."""
         group = self.group = Group(self, node, database, commands, on_accounts)
+        self._was_costly = database in (*churn.DATABASES, queues.DATABASE)
         group.asked_us = self._world.schedule.now_us
         group.stale = stale and not group.writes()
         self._world.say(f"client {self.number} -> n{node.id} {group}")
@@ -195,6 +200,9 @@ class Client:
         if group.outcome is not Outcome.WAITING:
             return  # The client has closed the connection.
         assert answer.count == len(group.operations), "the answer must have one result per command"
+        if answer.refusal is not None and answer.replies:  # Its entry ended early, and the rest was refused.
+            self._end(group, Outcome.UNKNOWN)
+            return
         if answer.refusal is not None:
             self._refused(group, answer.refusal)
             return
@@ -202,6 +210,8 @@ class Client:
         for operation, reply in zip(group.operations, answer.replies, strict=True):
             may_fail = group.database in (
                 *all_types.DATABASES,
+                *churn.DATABASES,
+                queues.DATABASE,
                 ACCOUNTS_DATABASE,
             ) and "internal error" not in str(reply)
             assert may_fail or not isinstance(reply, ReplyError), f"{operation.command!r} got {reply}"
@@ -226,7 +236,7 @@ class Client:
             else:
                 reads.append((len(writes), list(command)))
         size = sum(len(word) for command in group.commands for word in command)
-        refusal = node.driver.submit(
+        refusal = node.room.submit(
             CommandGroup(group, group.database, writes, reads, size, stale=group.stale)
         )
         if refusal is not None and group.outcome is Outcome.WAITING:
@@ -242,7 +252,7 @@ class Client:
     def _end(self, group: Group, outcome: Outcome) -> None:
         group.outcome = outcome
         replies = [each.reply for each in group.operations]
-        self._world.say(f"client {self.number} <- n{group.node_id} {outcome.name} {replies}")
+        self._world.say(f"client {self.number} <- n{group.node_id} {outcome.name} {replies!s:.{TEXT_MAX}}")
         self.group = None
         self._tell_customer(group)
         self.history.ended(group)
@@ -268,7 +278,8 @@ class Client:
 
     def _think(self) -> None:
         if not self._stopped:
-            self._world.schedule.after(self._rng.randint(0, self._world.faults.think_ms * 1000), self._next)
+            most_us = self._world.faults.think_ms * 1000 * (COSTLY_PAUSES if self._was_costly else 1)
+            self._world.schedule.after(self._rng.randint(0, most_us), self._next)
 
     def _next(self) -> None:
         if self._stopped or self.group is not None:
@@ -280,7 +291,12 @@ class Client:
             self._think()
             return
         count = self._rng.randint(1, self._world.faults.group_max)
-        if self._world.faults.accounts and self._rng.random() < self._world.faults.accounts:
+        if self._world.faults.workers and self._rng.random() < PRODUCING:
+            group = self.ask(node, queues.DATABASE, workers.draw_group(self._rng, self.history.jobs))
+        elif self._world.faults.churn and self._rng.random() < self._world.faults.churn:
+            database = self._rng.choice(churn.DATABASES)
+            group = self.ask(node, database, churn.draw_group(self._rng, database))
+        elif self._world.faults.accounts and self._rng.random() < self._world.faults.accounts:
             operations = self._customer.draw(count, self.history.stamp)
             group = self.ask(node, ACCOUNTS_DATABASE, list(map(_as_command, operations)), operations)
         elif self._world.faults.all_types and self._rng.random() < self._world.faults.all_types:

@@ -10,8 +10,19 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
+from respraft.replica.features import FEATURE_LEVEL
 
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
+
+LEVELS: Final = (
+    *[(FEATURE_LEVEL, FEATURE_LEVEL)] * 12,
+    *[
+        (first, last)
+        for last in range(1, FEATURE_LEVEL + 1)
+        for first in range(1, min(last + 1, FEATURE_LEVEL))
+    ],
+)
+"""Choices for `Faults.levels`. Most runs have only the newest release."""
 
 WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "rejoins": 0.0,
@@ -29,6 +40,10 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "all_types": 0.0,
     "accounts": 0.0,
     "wrong_states": 0.0,
+    "levels": (1, 2),
+    "own_sizes": False,
+    "churn": 0.0,
+    "workers": 0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -45,6 +60,10 @@ class Faults:
     pack_bytes_min: int  # Replaces the value in `raft`, because most batches here are small.
     park_ms: int
     request_timeout_ms: int
+    levels: tuple[
+        int, int
+    ]  # The feature level that founders support in their first life, and that of all others.
+    own_sizes: bool  # The seed and each life of a node draw sizes (`sizes.py`, `habits.py`).
 
     # The network. `peer/` promises that messages arrive in order, and that none is lost while a link is up.
     # Some runs break this promise.
@@ -116,6 +135,8 @@ class Faults:
     group_max: int  # Most commands in a group.
     all_types: float  # Share of groups on values of all types. The others are on strings.
     accounts: float  # Share of groups with transactions and scripts.
+    churn: float  # Share of groups that create and delete large collections.
+    workers: int  # Clients that block on job queues. The other clients then fill these.
     readers: float  # Share of clients that only read.
     stale: float  # Share of groups of reads that accept an older state.
     max_stale_ms: int  # The greatest age of that state.
@@ -164,23 +185,7 @@ def draw(rng: random.Random) -> Faults:
         failed_syncs=some(0.002, absent=0.7),
         pauses=some(0.4, 2.0),
         wipes=some(0.1, absent=0.7) if nodes >= 3 else 0.0,
-        rejoins=later.choice((0.0, 0.0, 0.4, 2.0)) if nodes >= 3 else 0.0,
-        gathered=later.choice((0, 4, 30, 300)),
-        piece_puts=later.choice((1, 5)),
-        half_steps=later.choice((0.0, 0.5)),
-        opening_crashes=later.choice((0.0, 0.0, 0.3)),
-        pack_bytes_min=later.choice((0, 1024)),
-        settings=later.choice((0.0, 0.3)),
-        restart_after_ms=later.choice((0, 500)),
-        foreigners=later.choice((0.0, 0.1)),
-        copies=later.choice((0.0, 0.0, 0.4)) if nodes >= 3 else 0.0,
-        moves=later.choice((0.0, 0.0, 0.8)),
-        late_requests=later.choice((0.0, 0.5)),
-        newer_batches=later.choice((0.0, 0.0, 0.02)),
-        strangers=later.choice((0.0, 0.1)),
-        all_types=later.choice((0.0, 0.0, 0.3, 0.6)),
-        accounts=later.choice((0.0, 0.0, 0.3, 0.9)),
-        wrong_states=later.choice((0.0, 0.0, 0.5, 2.0)) if nodes >= 3 else 0.0,
+        **_draw_later(later, nodes),
         leaders_share=rng.choice((0.0, 0.5, 0.9)),
         transfers=some(0.4, 4.0),
         changes=some(0.7, 3.0),
@@ -201,6 +206,33 @@ def draw(rng: random.Random) -> Faults:
         broken_transfers=some(0.02, 0.2),
         garbled=some(0.02, 0.1, absent=0.7),
     )
+
+
+def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
+    """Draw the fields of `WITHOUT_NEWER`, and those that only matter with them. New ones come last."""
+    return {
+        "rejoins": later.choice((0.0, 0.0, 0.4, 2.0)) if nodes >= 3 else 0.0,
+        "gathered": later.choice((0, 4, 30, 300)),
+        "piece_puts": later.choice((1, 5)),
+        "half_steps": later.choice((0.0, 0.5)),
+        "opening_crashes": later.choice((0.0, 0.0, 0.3)),
+        "pack_bytes_min": later.choice((0, 1024)),
+        "settings": later.choice((0.0, 0.3)),
+        "restart_after_ms": later.choice((0, 500)),
+        "foreigners": later.choice((0.0, 0.1)),
+        "copies": later.choice((0.0, 0.0, 0.4)) if nodes >= 3 else 0.0,
+        "moves": later.choice((0.0, 0.0, 0.8)),
+        "late_requests": later.choice((0.0, 0.5)),
+        "newer_batches": later.choice((0.0, 0.0, 0.02)),
+        "strangers": later.choice((0.0, 0.1)),
+        "all_types": later.choice((0.0, 0.0, 0.3, 0.6)),
+        "accounts": later.choice((0.0, 0.0, 0.3, 0.9)),
+        "wrong_states": later.choice((0.0, 0.0, 0.5, 2.0)) if nodes >= 3 else 0.0,
+        "levels": later.choice(LEVELS),
+        "own_sizes": True,
+        "churn": later.choice((0.0, 0.0, 0.2, 0.6)),
+        "workers": later.choice((0, 0, 2, 6)),
+    }
 
 
 def changed(raft: RaftConfig, rng: random.Random) -> RaftConfig:

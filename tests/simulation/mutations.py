@@ -3,6 +3,7 @@
 They show that the checkers work. A mutation replaces one or a few functions while it is active.
 """
 
+import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -64,6 +65,7 @@ class Mutation:
         overrides: Fields of `Faults` that make the error likely to show.
         first: The first seed to try. It found the error when this was written.
         rare: The error needs many seeds with all settings that were tried. Only `make mutations` runs it.
+        shows: A pattern that the failure must have. So a replacement that only crashes does not count.
     """
 
     breaks: str
@@ -72,6 +74,7 @@ class Mutation:
     overrides: Mapping[str, Any] = field(default_factory=dict)
     first: int = 0
     rare: bool = False
+    shows: str = ""
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -93,7 +96,7 @@ class Mutation:
         with self.active():
             for seed in seeds:
                 result = run_seed(seed, ticks=ticks, overrides={**WITHOUT_NEWER, **self.overrides})
-                if result.failure:
+                if result.failure and re.search(self.shows, result.failure):
                     yield result
 
 
@@ -373,7 +376,7 @@ def _read_without_a_round() -> Sequence[Replacement]:
 
 def _stale_reads_of_any_age() -> Sequence[Replacement]:
     def take_stale(self: ReadBarrier, now_ms: float) -> list[CommandGroup]:
-        self._fresh_ms = now_ms
+        self.fresh_ms = now_ms
         return original(self, now_ms)
 
     original = ReadBarrier.take_stale

@@ -5,14 +5,13 @@ storage operation (`ProcessDied`).
 """
 
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple, NoReturn, Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import ALL_EFFECTS
-from respraft.commands.machine import KeyspaceMachine
 from respraft.commands.table import lookup
 from respraft.config import TICK_MS, Config
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
@@ -33,15 +32,15 @@ from respraft.replica.status import Identity, Outcome, ReplicaMessage
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
+from tests.simulation import habits, sizes
 from tests.simulation.clock import NodeClock, Schedule
 from tests.simulation.faults import Faults, changed
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log
+from tests.simulation.machine import Batch, WatchedMachine
 from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLinks, SimulatedLoop
+from tests.simulation.room import Room
 from tests.simulation.state_disk import SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
-
-READ_BYTES: Final = 10_000
-"""Nodes keep up to 0, 1 or 2 times as much of what they read from the store. No state may depend on it."""
 
 
 class ProcessDied(Exception):
@@ -55,6 +54,7 @@ class World(Protocol):
     schedule: Schedule
     rng: random.Random
     faults: Faults
+    switch: sizes.Switch
     configuration: Configuration | None
     """The newest committed configuration."""
     core_type: "type[WatchedCore]"
@@ -116,6 +116,12 @@ class World(Protocol):
 
     def installed(self, node: "SimulatedNode") -> None:
         """A node has switched to another node's state."""
+
+    def compare(self, node: "SimulatedNode") -> None:
+        """Let a node write its state, and compare all of it."""
+
+    def applied(self, node: "SimulatedNode", index: Index, time_ms: int, batch: Batch | None) -> None:
+        """A node's machine has applied an entry."""
 
     def turned(self, node: "SimulatedNode", applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended, in which this many entries were applied, with these effects."""
@@ -181,9 +187,13 @@ class SimulatedNode:
     log: DiskLog
     core: WatchedCore
     store: StateStore
-    machine: KeyspaceMachine
+    machine: WatchedMachine
+    habits: habits.Habits
+    rng: random.Random
+    """For what only this life does."""
     replica: "WatchedReplica"
     driver: Driver
+    room: Room
     states_thread: SimulatedStates
     _loop: SimulatedLoop
 
@@ -223,7 +233,7 @@ class SimulatedNode:
 
     def opened(self, state: StateDisk) -> StateStore:
         """Return the store that the machine uses, on top of `state`."""
-        if not self.world.faults.gathered:
+        if not self.habits.gathered:
             return state
         return ThreadedStateStore(state, thread=SimulatedThread(self))
 
@@ -237,7 +247,8 @@ class SimulatedNode:
 
         The first restart upgrades it. Nodes that are added later have the new release from the start.
         """
-        return 1 if self.listed and self.lives == 1 else 2
+        first, later = self.world.faults.levels
+        return first if self.listed and self.lives == 1 else later
 
     @property
     def said_incarnation(self) -> int:
@@ -266,6 +277,21 @@ class SimulatedNode:
     def boot(self) -> bool:
         """Start a life with what is on disk. Return False if the disk fails immediately."""
         self.lives += 1
+        self.rng = random.Random(f"{self.world.seed} {self.id} {self.lives}")
+        self.habits = habits.draw(self.world.faults, self.id, self.rng)
+        with self.own_sizes():
+            return self._boot()
+
+    @contextmanager
+    def own_sizes(self) -> Iterator[None]:
+        """Set this life's sizes of caches and buffers for a while. `guarded` does it, too."""
+        self.world.switch.enter(self.habits.sizes)
+        try:
+            yield
+        finally:
+            self.world.switch.leave()
+
+    def _boot(self) -> bool:
         world = self.world
         log_before, mark_before = bytes(self.disk.content), self.disk.mark
         if world.faults.settings and world.rng.random() < world.faults.settings:
@@ -283,14 +309,15 @@ class SimulatedNode:
             self.copy = DiskCopy(log_before, mark_before, self.state_number, self._state_on_disk())
         self._watched(self.state)
         self.store = self.opened(self.state)
-        self.machine = KeyspaceMachine(
+        self.machine = WatchedMachine(
             self.store,
             lookup=lookup,
             rng=random.Random(seeds[0]),
-            read_bytes_max=READ_BYTES * (self.id % 3),
-            changed_bytes_max=2 * world.faults.gathered * ROW_OVERHEAD_BYTES,
+            read_bytes_max=self.habits.read_bytes_max,
+            changed_bytes_max=2 * self.habits.gathered * ROW_OVERHEAD_BYTES,
         )
-        self.machine.want_effects(ALL_EFFECTS)
+        self.machine.want_effects(self.habits.effects)
+        self.machine.watch_entry = lambda *entry: world.applied(self, *entry)
         hard_state = self.log.hard_state()
         self.core = self._core(hard_state, random.Random(seeds[1]))
         self.core.watch = lambda ready: world.ready(self, ready)
@@ -308,6 +335,8 @@ class SimulatedNode:
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)
         self.driver = self._drive()
         world.say(f"n{self.id} boots, life {self.lives}: {hard_state} last {self.core.last_index}")
+        if world.faults.own_sizes:
+            self.say(f"has {self.habits}")
         world.booted(self, hard_state)
         self.hear_of_members()
         # The driver starts only after addresses are bound and links are up.
@@ -418,12 +447,16 @@ class SimulatedNode:
 
     def guarded(self, action: Callable[[], None]) -> None:
         """Run `action` in the process. The process may die during it."""
+        switch = self.world.switch
+        switch.enter(self.habits.sizes)
         try:
             action()
         except ProcessDied:
             self.die("at a storage operation", killed=self.world.rng.random() < self.world.faults.kills)
         except StorageFailed as error:
             self.die(str(error), killed=True)
+        finally:
+            switch.leave()
 
     # -- Private -------------------------------------------------------------------------------------
 
@@ -444,6 +477,7 @@ class SimulatedNode:
 
     def _drive(self) -> Driver:
         self._loop = SimulatedLoop(self)
+        self.room = Room(self, self._loop)
         self.states_thread = SimulatedStates(self)
         return Driver(
             loop=self._loop,
@@ -453,16 +487,13 @@ class SimulatedNode:
             links=SimulatedLinks(self),
             states=self.states_thread,
             deliver=self._deliver,
-            report=self._report,
+            report=self.room.report,
             die=_raise_again,
         )
 
     def _deliver(self, answers: Iterable[Answer]) -> None:
-        for answer in answers:
+        for answer in self.room.waiting.take_answers(answers):
             self.world.answered(self, answer)
-
-    def _report(self, _effects: Sequence[KeyEffect], _missed: bool) -> None:
-        """Nobody needs effects here. `World.turned` has seen them."""
 
     def _core(self, hard_state: HardState, rng: random.Random) -> WatchedCore:
         applied_index: Index = load_applied(self.machine)[0]

@@ -11,15 +11,14 @@ ticks and the code.
 import gc
 import random
 import traceback
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-from respraft.commands import context
 from respraft.commands.effect import KeyEffect
 from respraft.config import (
     TICK_MS,
@@ -31,7 +30,7 @@ from respraft.config import (
     NodeConfig,
     PeerConfig,
 )
-from respraft.keyspace import database, strings
+from respraft.node.answering import give
 from respraft.node.installing import UNSURE_S
 from respraft.node.states import RETRY_S
 from respraft.raft.configuration import Configuration
@@ -48,10 +47,12 @@ from respraft.raft.message import (
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
 from respraft.replica.answer import Answer
 from respraft.replica.status import ReplicaMessage
+from respraft.server.waiter import Request
+from respraft.server.waiting import CHECK_S
 from respraft.storage import pieces
 from tests.accounts import Accounts
 from tests.elements import Elements
-from tests.simulation import checkers, faults
+from tests.simulation import checkers, churn, faults, queues, sizes
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
     ACCOUNTS_DATABASE,
@@ -62,15 +63,16 @@ from tests.simulation.client import (
     Command,
     Group,
     Outcome,
-    as_sent,
 )
 from tests.simulation.clock import NodeClock, Schedule
+from tests.simulation.machine import Batch, as_sent
 from tests.simulation.network import Network
 from tests.simulation.node import SimulatedNode, WatchedCore
 from tests.simulation.operator import Operator
+from tests.simulation.reference import Reference
 from tests.simulation.trace import LINES_KEPT, Trace
 from tests.simulation.transfer import CHUNKS_MAX
-from tests.small_limits import rows_soon
+from tests.simulation.workers import Worker, feed
 
 TICKS: Final = 500
 """How long the faults last by default: 5 s, which is enough for dozens of elections."""
@@ -82,12 +84,8 @@ also be complete by then."""
 LOOK_MS: Final = 20
 """How often the simulator checks whether an expected condition holds."""
 
-INLINE_BYTES_MAX: Final = 5
-"""Longer strings have a row of their own here, so that many do: values have five to seven bytes."""
-
-
-WAITING_CLIENTS: Final = 50
-"""As many as empty most collections."""
+RECOUNTS: Final = 0.05
+"""Share of turns after which the byte counts of the caches are checked."""
 
 
 @dataclass(slots=True)
@@ -124,8 +122,8 @@ def run_seed(
     try:
         return (kind or Simulation)(seed, ticks=ticks, overrides=overrides).run()
     finally:
+        gc.collect(0)  # All objects of the run are in the youngest generation.
         gc.enable()
-        gc.collect()
 
 
 class Simulation:
@@ -164,12 +162,18 @@ class Simulation:
         self._commands = 0
         self._asked = 0
 
+        self.switch = sizes.Switch()
+        table = {**sizes.BY_SEED, **({} if self.faults.accounts else sizes.WITHOUT_ACCOUNTS)}
+        self.sizes = sizes.Sizes(table, random.Random(f"sizes {seed}") if self.faults.own_sizes else None)
+        self._has_all_types = bool(self.faults.all_types or self.faults.churn)
+        self.reference: Reference
+
         self.election_safety = checkers.ElectionSafety()
         self.log_matching = checkers.LogMatching()
         self.state_machine_safety = checkers.StateMachineSafety()
         self.leader_completeness = checkers.LeaderCompleteness()
         self.same_state = checkers.SameState()
-        self.same_effects = checkers.SameEffects()
+        self.same_fingerprints = checkers.SameFingerprints()
         self.durability = checkers.Durability(self.state_machine_safety.entries)
         self.transfers_can_be_followed = checkers.TransfersCanBeFollowed(
             self.state_machine_safety.entries, self.faults.raft.keep_bytes_max
@@ -189,6 +193,8 @@ class Simulation:
         self.liveness = checkers.Liveness()
         self.elements = Elements()
         self.accounts = Accounts()
+        self.queues = queues.Queues()
+        self.jobs = count()
 
         self.configuration: Configuration | None = None
         self.nodes = self._make_nodes()
@@ -199,12 +205,16 @@ class Simulation:
             Client(number, self, self.nodes, self, self.rng.getrandbits(64))
             for number in range(1, self.faults.clients + 1)
         ]
+        self.workers = [
+            Worker(number, self, self.nodes, self.queues) for number in range(self.faults.workers)
+        ]
 
     def run(self) -> Result:
         """Do the whole run. Errors of the nodes are in the result and are not raised."""
         result = Result(self.seed)
         try:
-            with _small_limits():
+            # There are no other threads to give way to.
+            with sizes.of_a_run(self.sizes), patch.object(pieces, "give_way", lambda: None):
                 self._run()
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
@@ -225,10 +235,11 @@ class Simulation:
     # -- The course of a run ---------------------------------------------------------------------------
 
     def _run(self) -> None:
-        self.say(f"{self.faults}")
+        self.say(f"{self.faults} {self.sizes}")
+        self.reference = Reference(self.seed, self.switch, probes=self._has_all_types)
         for node in self.nodes.values():
             self.chaos.boot(node)
-        for client in self.clients:
+        for client in (*self.clients, *self.workers):
             client.start()
         if self.rng.random() < 0.7:
             self._pass_ms(300)
@@ -247,7 +258,7 @@ class Simulation:
         self._pass_ms(slowest_us / 1000 + self.faults.raft.election_timeout_ms)
         self._wait(most_down_ms, lambda: self.liveness.up(list(self.nodes.values())))
         self._wait(settle_ms, lambda: self.liveness.leader(self._members()))
-        for client in self.clients:
+        for client in (*self.clients, *self.workers):
             client.stop()
         self._wait(answer_ms, lambda: self.liveness.answered(self._waiting()))
         self._wait(settle_ms + self._catch_up_ms(), lambda: self.liveness.rejoined(self.operator.rejoining()))
@@ -257,10 +268,53 @@ class Simulation:
         self._wait(settle_ms + catch_up_ms, lambda: settled(self.configuration, self._members()))
         last = [self._ask(node, database) for node in self._members() for database in (0, 1)]
         self._wait(answer_ms + catch_up_ms, lambda: self._served(last))
+        if self.workers:
+            self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
         self._wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self._members()))
         members = self._members()
-        self._count(members)
+        for node in members:
+            with node.own_sizes():
+                self._check_state(node)
+        if self.accounts.operations:
+            self.accounts.check(
+                lambda account: _read(members[0], ACCOUNTS_DATABASE, (b"LRANGE", account, b"0", b"-1"))
+            )
         self.linearizability.finish(self.exactly_once.applied)
+        self.queues.finish()
+
+    def _end_workers(self, most_ms: int) -> None:
+        """No worker may stay blocked while there is a job for it. Then push jobs until all have one."""
+        self._wait(most_ms, self._no_job_waits)
+        for worker in self.workers:
+            feeding: list[Group] = []
+            self._wait(len(self.workers) * most_ms, partial(self._fed, worker, feeding))
+        self._pass_ms(1)
+        for node in self._members():
+            assert not len(node.room.waiting), f"n{node.id} has blocked clients that have their replies"
+
+    def _no_job_waits(self) -> None:
+        members = self._members()
+        for worker in self.workers:
+            connection = worker.connection
+            if connection is not None and connection.node not in members:
+                worker.hang_up(connection)
+            elif connection is not None:
+                command = connection.call.command
+                assert not connection.invalid and not connection.timeout_ms, f"no reply to {command}"
+                reply = queues.run(self.queues.states[-1], command, blocked=True)[1]
+                assert reply is None, (
+                    f"n{connection.node.id} blocks {command}, which would get {reply!s:.200}"
+                )
+
+    def _fed(self, worker: Worker, feeding: list[Group]) -> None:
+        """Push a job for a worker that is blocked, unless the last push is under way."""
+        connection = worker.connection
+        if connection is not None and all(group.outcome is not Outcome.WAITING for group in feeding):
+            client = Client(0, self, self.nodes, self, 0)
+            client.stop()
+            commands = feed(connection.call.command, b"j%d" % next(self.jobs))
+            feeding[:] = [client.ask(self.rng.choice(self._members()), queues.DATABASE, commands)]
+        assert connection is None, f"{connection.call.command} stays blocked, although jobs are pushed"
 
     def _pass_ms(self, ms: float) -> None:
         self.schedule.run_until(self.schedule.now_us + int(ms * 1000))
@@ -331,22 +385,18 @@ class Simulation:
                 groups[place] = self._ask(self.nodes[group.node_id], group.database)
         self.liveness.served(groups)
 
-    def _count(self, members: list[SimulatedNode]) -> None:
-        """Check that the counters of these nodes contain the number of applied increments."""
-        for node in members:
-            log_time_ms = node.replica.log_time_ms
-            self.revisions_are_unique.observe(node)
-            self.references_are_exact.observe(node)
-            for counter, count in sorted(self.exactly_once.counts.items()):
-                key, _, database = counter.partition(b"@")
-                replies = node.machine.read([(int(database), [b"GET", key])], log_time_ms, log_time_ms)
-                assert replies == [b"%d" % count], f"{counter!r} is {replies}, but {count} INCR were applied"
-            if self.elements.is_used:
-                self.elements.check(partial(_read, node, ELEMENTS_DATABASE))
-        if self.accounts.operations:
-            self.accounts.check(
-                lambda account: _read(members[0], ACCOUNTS_DATABASE, (b"LRANGE", account, b"0", b"-1"))
-            )
+    def _check_state(self, node: SimulatedNode) -> None:
+        """Check a node's state at the end. Its counters must contain the number of applied increments."""
+        node.machine.check_tally()
+        self.compare(node)
+        self.revisions_are_unique.observe(node)
+        self.references_are_exact.observe(node)
+        for counter, increments in sorted(self.exactly_once.counts.items()):
+            key, _, database = counter.partition(b"@")
+            reply = _read(node, int(database), (b"GET", key))
+            assert reply == b"%d" % increments, f"{counter!r} is {reply}, but {increments} INCR were applied"
+        if self.elements.is_used:
+            self.elements.check(partial(_read, node, ELEMENTS_DATABASE))
 
     # -- client.History --------------------------------------------------------------------------------
 
@@ -412,6 +462,9 @@ class Simulation:
     def answered(self, node: SimulatedNode, answer: Answer) -> None:
         """Check an answer and pass it to its client."""
         group = answer.client
+        if isinstance(group, Request):  # A try whose blocked clients have left.
+            give([answer])
+            return
         if isinstance(group, Group) and answer.refusal is None:
             index = node.replica.status().applied_index
             if group.stale:
@@ -441,7 +494,7 @@ class Simulation:
         """A life has ended. Tell everybody who must know."""
         self.network.died(node)
         self.operator.node_died(node.id)
-        for client in self.clients:
+        for client in (*self.clients, *self.workers):
             client.node_died(node.id)
         self.chaos.died(node)
 
@@ -527,21 +580,48 @@ class Simulation:
         """The present state is on disk up to entry `index`."""
         self.state_never_goes_back.flushed((node.id, node.incarnation), index)
 
+    def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
+        """A node's machine has applied an entry."""
+        is_new = index > self.reference.index
+        self.reference.applied(node, index, time_ms, batch)
+        if is_new:
+            self.exactly_once.executed(index, None if batch is None else len(batch.replies))
+            if batch is not None and queues.DATABASE in batch.databases:
+                for command, database, reply in zip(
+                    batch.commands, batch.databases, batch.values, strict=False
+                ):
+                    if database == queues.DATABASE:
+                        self.queues.executed(index, tuple(command), as_sent(reply))
+
     def turned(self, node: SimulatedNode, applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended. Compare the state only sometimes, because this writes all gathered changes."""
         if applied:
             index = node.replica.status().applied_index
             self.state_never_goes_back.applied((node.id, node.incarnation), index)
-            self.same_effects.applied(node.id, range(index - applied + 1, index + 1), effects)
-            if self.rng.random() < self.faults.looks:
-                self.same_state.observe(node.id, index, node.machine.digest())
+            self.same_fingerprints.applied(node, index)
+            self.reference.reported(node, range(index - applied + 1, index + 1), effects)
+            if self._has_all_types and node.rng.random() < node.habits.reads:
+                self.reference.compare_reads(node, index)
+                reads = [churn.draw_read(node.rng), churn.draw_local_script(node.rng)]
+                node.machine.read_encoded(reads[: node.rng.choice((1, 1, 2))], node.replica.log_time_ms)
+            if node.rng.random() < RECOUNTS:
+                node.machine.check_tally()
+            if self.rng.random() < node.habits.looks:
+                self.compare(node)
+
+    def compare(self, node: SimulatedNode) -> None:
+        """Let a node write its state, and compare all of it."""
+        index = node.replica.status().applied_index
+        digest = node.machine.digest()
+        self.reference.compare_rows(node, index)
+        self.same_state.observe(node.id, index, digest)
 
     def installed(self, node: SimulatedNode) -> None:
         """A node has switched to another node's state."""
         index = node.replica.status().applied_index
         self.installs += 1
         self.state_never_goes_back.applied((node.id, node.incarnation), index)
-        self.same_state.observe(node.id, index, node.machine.digest())
+        self.compare(node)
 
     # -- Private -----------------------------------------------------------------------------------
 
@@ -580,14 +660,3 @@ def _read(node: SimulatedNode, database: int, command: Command) -> Any:
     replies = node.machine.read([(database, list(command))], time_ms, time_ms)
     assert replies is not None, "no key there has a deadline"
     return as_sent(replies[0])
-
-
-@contextmanager
-def _small_limits() -> Iterator[None]:
-    """Let short strings and small collections be stored as large ones are."""
-    with ExitStack() as stack:
-        stack.enter_context(rows_soon())
-        stack.enter_context(patch.object(pieces, "give_way", lambda: None))  # There are no other threads.
-        for module in (context, database, strings):
-            stack.enter_context(patch.object(module, "INLINE_BYTES_MAX", INLINE_BYTES_MAX))
-        yield

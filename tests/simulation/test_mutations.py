@@ -13,6 +13,7 @@ import pytest
 
 from tests.simulation.mutations import MUTATIONS, Mutation
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
+from tests.simulation.mutations_local import LOCAL_MUTATIONS, WORKERS, with_dry_runs
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.simulation import TICKS
@@ -22,10 +23,15 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 
 @pytest.mark.parametrize(
     "mutation",
-    [*MUTATIONS, *STATE_MUTATIONS, *REQUEST_MUTATIONS, *COMMAND_MUTATIONS],
+    [*MUTATIONS, *STATE_MUTATIONS, *REQUEST_MUTATIONS, *COMMAND_MUTATIONS, *LOCAL_MUTATIONS],
     ids=lambda mutation: mutation.breaks,
 )
 def test_the_simulator_finds(mutation: Mutation) -> None:
     if mutation.rare and not RARE_TOO:
         pytest.skip("rare: `make mutations`")
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds: {mutation.breaks}"
+
+
+def test_the_dry_runs_of_two_mutations_do_no_harm_by_themselves() -> None:
+    harmless = Mutation("nothing", 1, lambda: [with_dry_runs(undone_at_the_limit=True)], WORKERS)
+    assert harmless.hunt(ticks=TICKS) is None

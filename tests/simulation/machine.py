@@ -1,0 +1,107 @@
+"""The keyspace machine of a simulated node, which reports what it does."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+import hiredis
+
+from respraft.commands.machine import KeyspaceMachine
+from respraft.raft.message import Index
+from respraft.resp.replies import RESP2, RESP3, Reply, encode
+
+INTERNAL_ERROR: Final = b"internal error"
+
+
+class Batch(NamedTuple):
+    """The writes of a log entry."""
+
+    commands: Sequence[list[bytes]]
+    databases: Sequence[int]
+    replies: list[bytes]
+    """Encoded. There are fewer replies than commands if the entry has ended early."""
+    values: list[Reply]
+    """The same replies, as the commands have returned them."""
+    charges: tuple[int, int]
+    """The work and the bytes that the entry had left at its end."""
+
+
+class WatchedMachine(KeyspaceMachine):
+    """See the module's docstring. An internal error in a command is a failure, also in a local read."""
+
+    watch_entry: Callable[[Index, int, Batch | None], None] = staticmethod(lambda *_: None)
+    """Gets index, log time and writes of each applied entry."""
+    level = 1
+    wanted = 0
+    _batch: Batch | None = None
+
+    def use_level(self, level: int) -> None:
+        super().use_level(level)
+        self.level = level
+
+    def want_effects(self, kinds: int) -> None:
+        super().want_effects(kinds)
+        self.wanted = kinds
+
+    def apply(
+        self,
+        index: int,
+        time_ms: int,
+        commands: Sequence[list[bytes]],
+        databases: Sequence[int],
+        reads: Sequence[tuple[int, int, list[bytes]]],
+    ) -> list[Reply]:
+        replies = super().apply(index, time_ms, commands, databases, reads)
+        of_reads = {writes_before + place for place, (writes_before, _, _) in enumerate(reads)}
+        places = [place for place in range(len(replies)) if place not in of_reads]
+        texts, context = encoded(replies), self._execution._context
+        self._batch = Batch(
+            commands,
+            databases,
+            [texts[place] for place in places],
+            [replies[place] for place in places],
+            (context.entry_work_left, context.entry_bytes_left),
+        )
+        return replies
+
+    def expire(self, index: int, time_ms: int) -> int:
+        count = super().expire(index, time_ms)
+        self._check_errors()
+        batch, self._batch = self._batch, None
+        self.watch_entry(index, time_ms, batch)
+        return count
+
+    def read(
+        self, commands: Sequence[tuple[int, list[bytes]]], log_time_ms: int, now_ms: int
+    ) -> list[Reply] | None:
+        replies = super().read(commands, log_time_ms, now_ms)
+        self._check_errors()
+        return replies
+
+    def read_encoded(self, commands: Sequence[tuple[int, list[bytes]]], time_ms: int) -> list[bytes]:
+        """Run reads at the log's time."""
+        replies = self.read(commands, time_ms, time_ms)
+        assert replies is not None, "at the log's time, reads need no log entry"
+        return encoded(replies)
+
+    def check_tally(self) -> None:
+        """Check the byte counts of the caches against a recount."""
+        self._keyspace.check_tally()
+
+    def _check_errors(self) -> None:
+        """A script may catch an internal error, so that no reply shows it."""
+        assert not self.meter.internal_errors, "a command had an internal error. `--seed` logs its traceback"
+
+
+def as_sent(reply: Any) -> Any:
+    """Return a reply as a RESP2 client sees it."""
+    reader = hiredis.Reader()
+    reader.feed(encode(reply, RESP2))
+    return reader.gets()
+
+
+def encoded(replies: Sequence[Any]) -> list[bytes]:
+    """Return replies as a RESP3 client gets them."""
+    result = [encode(reply, RESP3) for reply in replies]
+    for reply in result:
+        assert INTERNAL_ERROR not in reply, f"a command has failed: {reply[:300]!r}"
+    return result

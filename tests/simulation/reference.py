@@ -1,0 +1,129 @@
+"""The machine with which all nodes are compared: by their replies, their effects, their reads and their rows.
+
+It applies each entry once, when the first node does. It has the product's cache sizes, writes its state after
+each entry, never restarts, and runs no script outside of the log. It collects all effects, so it takes few of
+the paths that run several commands at once.
+"""
+
+import random
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from respraft.commands.effect import KeyEffect
+from respraft.commands.effects import GENERIC_EVENT, LIST_EVENT, NEW_EVENT, PASSED_ON, PLACE_BITS
+from respraft.commands.table import lookup
+from respraft.keyspace.record import META
+from respraft.raft.message import Index
+from respraft.storage.state_memory import MemoryStateStore
+from tests.simulation import churn, sizes
+from tests.simulation.habits import EVERY_EFFECT
+from tests.simulation.machine import Batch, WatchedMachine
+from tests.simulation.node import SimulatedNode
+
+PROBED: Final = 0.3
+"""Share of the entries after which the reference answers some reads, so that nodes can compare theirs."""
+
+_OF_PASSING: Final = GENERIC_EVENT | LIST_EVENT | NEW_EVENT
+"""Without PASSED_ON, a node may leave out these effects of a push and the pop behind it."""
+
+
+class _Entry(NamedTuple):
+    """What the reference did in an entry, and what it had afterwards."""
+
+    batch: Batch | None
+    effects: list[KeyEffect]
+    rows: dict[bytes, bytes]
+    reads: list[tuple[int, list[bytes]]]
+    read_replies: list[bytes]
+
+
+class _Store(MemoryStateStore):
+    def rows(self) -> dict[bytes, bytes]:
+        return self._map
+
+
+class Reference:
+    """See the module's docstring."""
+
+    def __init__(self, seed: int, switch: sizes.Switch, *, probes: bool) -> None:
+        """Begin with an empty state. `probes`: the run has values of all types, so reads are compared."""
+        self._rng = random.Random(f"reference {seed}")
+        self._switch = switch
+        self._probes = probes
+        self._store = _Store()
+        self._machine = WatchedMachine(self._store, lookup=lookup, rng=random.Random(0))
+        self._machine.want_effects(EVERY_EFFECT)
+        self._entries = [_Entry(None, [], {}, [], [])]
+        self._batch: Batch | None = None
+        self._machine.watch_entry = lambda _index, _time_ms, batch: setattr(self, "_batch", batch)
+
+    @property
+    def index(self) -> Index:
+        """The last entry that any node has applied."""
+        return len(self._entries) - 1
+
+    def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
+        """A node has applied an entry. Its writes must have the same replies on all nodes."""
+        if index > self.index:
+            self._switch.enter(sizes.USUAL)
+            self._apply(index, time_ms, batch, node.machine.level)
+            self._switch.leave()
+        known = self._entries[index].batch
+        assert (known is None) == (batch is None), f"entry {index}: only some nodes run its commands"
+        if known is not None and batch is not None and known.replies != batch.replies:
+            for command, own, right in zip(batch.commands, batch.replies, known.replies, strict=False):
+                assert own == right, _differs(node, f"reply to {command}", index, own, right)
+            counts = len(batch.replies), len(known.replies)
+            names = [command[0] for command in batch.commands]
+            raise AssertionError(_differs(node, f"number of executed commands of {names}", index, *counts))
+        if known is not None and batch is not None:
+            what = f"work and bytes left after {[command[0] for command in batch.commands]}"
+            assert batch.charges == known.charges, _differs(node, what, index, batch.charges, known.charges)
+
+    def reported(self, node: SimulatedNode, indexes: range, effects: Sequence[KeyEffect]) -> None:
+        """A node has applied these entries. It must report the effects that it wants, in the log's order."""
+        wanted = node.machine.wanted
+        kinds = wanted if wanted & PASSED_ON else wanted & ~_OF_PASSING
+        right = [each for index in indexes for each in self._entries[index].effects if each.kind & kinds]
+        own = [each for each in effects if each.kind & (kinds | ~wanted)]
+        assert own == right, _differs(node, "effects", indexes[-1], own, right)
+
+    def compare_reads(self, node: SimulatedNode, index: Index) -> None:
+        """Let a node run the reads that the reference ran after this entry. This flushes nothing."""
+        entry = self._entries[index]
+        if entry.reads:
+            replies = node.machine.read_encoded(entry.reads, node.replica.log_time_ms)
+            for command, own, right in zip(entry.reads, replies, entry.read_replies, strict=False):
+                assert own == right, _differs(node, f"reply to the read {command}", index, own, right)
+
+    def compare_rows(self, node: SimulatedNode, index: Index) -> None:
+        """Compare all rows of a node that has just written its state. The replica's own rows are left out."""
+        own, right = dict(node.store.iterate(b"", b"\xff")), self._entries[index].rows
+        own = {key: row for key, row in own.items() if key[:1] != META or key in right}
+        if own != right:
+            key = min(key for key in own | right if own.get(key) != right.get(key))
+            raise AssertionError(_differs(node, f"row {key!r}", index, own.get(key), right.get(key)))
+
+    def _apply(self, index: Index, time_ms: int, batch: Batch | None, level: int) -> None:
+        assert index == self.index + 1, f"no node has applied the entry before {index}"
+        machine, rows = self._machine, self._entries[-1].rows
+        machine.use_level(level)
+        if batch is not None:
+            machine.apply(index, time_ms, batch.commands, batch.databases, ())
+        expired = machine.expire(index, time_ms)
+        effects = list(machine.commit({}))
+        assert all(each.revision >> PLACE_BITS == index for each in effects), f"entry {index}: {effects}"
+        if batch is not None or expired or not rows:
+            machine.flush()
+            rows = self._store.rows().copy()
+        probed = self._probes and self._rng.random() < PROBED
+        reads = [churn.draw_read(self._rng) for _ in range(4)] if probed else []
+        replies = machine.read_encoded(reads, time_ms) if reads else []
+        self._entries.append(_Entry(self._batch, effects, rows, reads, replies))
+
+
+def _differs(node: SimulatedNode, what: str, index: Index, own: object, right: object) -> str:
+    return (
+        f"n{node.id} differs from the reference at entry {index} in the {what:.400}:\n"
+        f"  {own!r:.600}\n  {right!r:.600}"
+    )

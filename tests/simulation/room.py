@@ -1,0 +1,90 @@
+"""The blocked clients of one life: production's `WaitingRoom`, with the part of the server that it needs."""
+
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import TYPE_CHECKING, Any
+
+from respraft.commands.effect import KeyEffect
+from respraft.commands.stocks import Stocks
+from respraft.replica.answer import Refusal
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.resp.errors import ReplyError
+from respraft.server.effects import EffectQueue
+from respraft.server.waiting import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, WaitingRoom
+from tests.simulation.process import SimulatedLoop
+
+if TYPE_CHECKING:
+    from tests.simulation.node import SimulatedNode
+
+
+class _Timer:
+    def __init__(self, callback: Callable[..., None], arguments: tuple[Any, ...]) -> None:
+        self._callback = callback
+        self._arguments = arguments
+        self._cancelled = False
+
+    def cancel(self) -> None:
+        self._cancelled = True
+
+    def run(self) -> None:
+        if not self._cancelled:
+            self._callback(*self._arguments)
+
+
+class Room:
+    """Implements `waiting.Owner`, and the event loop of the waiting room."""
+
+    def __init__(self, node: "SimulatedNode", loop: SimulatedLoop) -> None:
+        self._node = node
+        self._loop = loop
+        self.call_soon = loop.call_soon
+        self.effects = EffectQueue(
+            want=lambda kinds: node.machine.want_effects(kinds | node.habits.effects),
+            call_soon=loop.call_soon,
+        )
+        rng = node.rng
+        self.waiting = WaitingRoom(
+            self,
+            self.effects,
+            self,
+            node.machine.meter,
+            keys_max=rng.choice((KEYS_MAX, KEYS_MAX, 2)),
+            keys_bytes_max=rng.choice((KEYS_BYTES_MAX, KEYS_BYTES_MAX, 4000)),
+            clock_s=count(
+                0, rng.choice((0, 2 * SERVE_S_MAX))
+            ).__next__,  # Some nodes serve one queue per pass.
+        )
+
+    def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> _Timer:
+        """Start a timer that can be cancelled."""
+        timer = _Timer(callback, arguments)
+        self._loop.call_later(delay_s, timer.run)
+        return timer
+
+    def report(self, effects: Sequence[KeyEffect], missed: bool) -> None:
+        """Take the effects of a turn, as `node/node.py` does."""
+        if self._node.world.faults.workers:
+            if missed:
+                self.effects.on_effects_missed()
+            if effects:
+                self.effects.on_effects(effects)
+
+    def submit(self, group: CommandGroup) -> Refusal | None:
+        """Give the group of any client to the node."""
+        refusal = self._node.driver.submit(group)
+        if refusal is None:
+            self.waiting.submitted(group)
+        return refusal
+
+    def withdraw(self, client: Client) -> bool:
+        """See `waiting.Owner`."""
+        self._node.replica.client_gone(client)
+        return self._node.replica.withdraw(client)
+
+    def refusal_error(self, refusal: Refusal) -> ReplyError:
+        """Return an error whose code names the refusal."""
+        return ReplyError(refusal.name, "refused")
+
+    def stocks(self) -> Stocks:
+        """See `waiting.Owner`."""
+        return self._node.machine.stocks(self._node.replica.log_time_ms)

@@ -1,0 +1,191 @@
+"""The sizes and thresholds of the keyspace, which vary so that a few elements reach each of them.
+
+`BY_SEED` has those that decide stored rows or replies. They are equal on all nodes of a run. `BY_NODE` has
+those of caches and buffers. Each life of a node draws its own, so a result that depends on one differs
+between nodes. `test_sizes.py` fails if a number of `respraft/keyspace/` is in none of the tables.
+
+The constants are globals of their modules. So the simulator sets those of a node whenever this node runs.
+"""
+
+import ast
+import random
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+from unittest.mock import patch
+
+import respraft.commands.machine
+import respraft.commands.table
+import respraft.server.waiting  # noqa: F401 (`places_of` looks at the modules that are loaded)
+from respraft.keyspace import executed, scripts
+from respraft.keyspace.record import DATABASES
+
+Table = Mapping[str, tuple[Any, ...]]
+"""The choices for each constant, by its name below `respraft`. A run without `Faults.own_sizes` takes the
+first choice. Constants that must fit each other share a line, and each choice has a value for all of them."""
+
+_PACKED: Final = ((2, 1, 4096), (2, 1, 60), (8, 4, 300), (128, 4, 100), (128, 32, 4096))
+"""A collection that has shrunk to the second number of elements and a quarter of the bytes must fit."""
+
+BY_SEED: Final[Table] = {
+    "keyspace.record.INLINE_BYTES_MAX": (5, 5, 40, 4096),  # The strings of clients have five to seven bytes.
+    "keyspace.strings.PIECE_BYTES": (4096, 1000, 250),
+    "keyspace.hashes.PACKED_FIELDS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
+    "keyspace.sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX PACKED_INTEGERS_MAX": tuple(
+        (*packed, integers) for packed in _PACKED for integers in (512, packed[0] + 2)
+    ),
+    "keyspace.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
+    "keyspace.sorted_sets.MANY": (16, 2, 5),
+    "keyspace.elements.MANY": (16, 2, 5),
+    "keyspace.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
+        (3, 2, 1, 4096),
+        (3, 2, 1, 60),
+        (8, 3, 4, 300),
+        (128, 32, 4, 60),
+        (128, 32, 32, 4096),
+    ),
+    "keyspace.lists.TRIMMED_IN_PLACE_MAX": (32, 2),
+    "keyspace.elements._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
+    "keyspace.elements.AT_ONCE_BYTES_MAX": (64 << 20, 50),
+    "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
+    "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),
+    "keyspace.budget.TOUCHED_PER_HELD": (8, 2),
+    "keyspace.ranks.PART_ROWS PART_ROWS_MAX PART_ROWS_MIN": ((3, 4, 2), (6, 8, 2), (96, 128, 32)),
+    "keyspace.counts.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": ((3, 4, 2), (6, 8, 2), (192, 256, 64)),
+    "keyspace.streams.RECORD_BYTES_MAX": (8192, 200, 0),
+    "keyspace.streams.NODE_WORK": (10, 1, 50),
+    "keyspace.stream_nodes.SIZE_MAX": (65536, 300, 60),
+    "keyspace.stream_groups._ACKNOWLEDGED_MAX": (100, 1, 3),
+    "keyspace.generations.ROW_OVERHEAD_BYTES": (100, 10),
+    "keyspace.rows.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
+    "keyspace.scripts.LOADED_BYTES_MAX": (64 << 20, 600),
+    # With low limits, commands fail after they have changed something, and entries end early.
+    "commands.limits.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (150, 150), (150, 450)),
+    "commands.limits.ENTRY_WORK_MAX": (100_000, 100),
+}
+
+WITHOUT_ACCOUNTS: Final[Table] = {
+    "keyspace.executed.GENERATION_BYTES_MAX": (16 << 20, 300, 1),
+    "keyspace.scripts.GENERATION_BYTES_MAX": (4 << 20, 600, 1),
+    "keyspace.removals.SLOTS _FORMAT": tuple((slots, f">{slots + DATABASES}Q") for slots in (4096, 1, 8, 64)),
+    "commands.limits.COMMAND_BYTES_MAX": (256 << 20, 30_000),
+}
+"""Like `BY_SEED`, for runs without `tests/accounts.py`. It needs RAFT.ONCE, EVALSHA and long lists."""
+
+BY_NODE: Final[Table] = {
+    "keyspace.keyspace.GATHERED_WHILE_BUSY": (1.25, 1.0, 4.0),
+    "keyspace.keyspace.FORGOTTEN_AT_ONCE": (1024, 1, 3),
+    "keyspace.keyspace.ROWS_AT_ONCE": (256, 1, 3),
+    "keyspace.keyspace.DELETED_ONE_BY_ONE_MAX": (1000, 0, 5),
+    "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
+    "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
+    "keyspace.rows.MAP_BYTES": (1000, 1, 5000),
+    "keyspace.key_order.PIECE_KEYS": (512, 1, 3),
+    "server.waiting.TRIES_MAX": (256, 1, 2),
+    "server.waiting.PORTION_MAX": (5000, 3),
+    "server.effects.PORTION": (500, 1),
+}
+
+ARGUMENTS: Final = ("keyspace.keyspace.READ_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")
+"""Defaults of arguments. Each life of a node passes its own values (`habits.py`)."""
+
+
+class Sizes:
+    """A value for each constant of some tables."""
+
+    def __init__(self, table: Table, rng: random.Random | None = None) -> None:
+        """Draw the values. Without `rng`, take the first choices."""
+        self.values: dict[str, Any] = {}
+        for line, choices in table.items():
+            choice = choices[0] if rng is None else rng.choice(choices)
+            self.values.update(zip(names_in(line), choice if " " in line else (choice,), strict=True))
+        self._places = [(*place, value) for name, value in self.values.items() for place in places_of(name)]
+
+    def __repr__(self) -> str:
+        return " ".join(f"{name.partition('.')[2]}={value}" for name, value in self.values.items())
+
+    def set(self) -> None:
+        """Put the values into the product's modules."""
+        for variables, name, value in self._places:
+            variables[name] = value
+
+
+class Switch:
+    """Sets the sizes of `BY_NODE` for whoever runs. They stay until another one runs, which saves time."""
+
+    def __init__(self) -> None:
+        self._set = USUAL
+        self._running: list[Sizes] = []
+
+    def enter(self, sizes: Sizes) -> None:
+        """A node or the reference begins to run, perhaps inside a step of another node."""
+        self._running.append(sizes)
+        self._use(sizes)
+
+    def leave(self) -> None:
+        """Undo the last `enter`."""
+        self._running.pop()
+        if self._running:
+            self._use(self._running[-1])
+
+    def _use(self, sizes: Sizes) -> None:
+        if sizes is not self._set:
+            self._set = sizes
+            sizes.set()
+
+
+@contextmanager
+def of_a_run(sizes: Sizes) -> Iterator[None]:
+    """Set the sizes of a seed. At the end, all constants have the product's values again."""
+    places = [place for name in (*sizes.values, *USUAL.values) for place in places_of(name)]
+    originals = [variables[name] for variables, name in places]
+    sizes.set()
+    USUAL.set()
+    of_scripts = (scripts.GENERATION_BYTES_MAX, scripts.LOADED_BYTES_MAX)
+    try:
+        with (
+            patch.object(scripts.Scripts.__init__, "__defaults__", of_scripts),
+            patch.object(executed.Executed.__init__, "__defaults__", (executed.GENERATION_BYTES_MAX,)),
+        ):
+            yield
+    finally:
+        for (variables, name), original in zip(places, originals, strict=True):
+            variables[name] = original
+
+
+def names_in(line: str) -> list[str]:
+    """Return the full names of the constants in a line of a table."""
+    module, _, names = line.rpartition(".")
+    return [f"{module}.{name}" for name in names.split()]
+
+
+@cache
+def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
+    """Return the globals of the constant's module and of each module of the machine that imports it."""
+    home, _, name = f"respraft.{full_name}".rpartition(".")
+    assert hasattr(sys.modules[home], name), f"there is no {full_name}: correct the table in {__name__}"
+    return [
+        (vars(module), name)
+        for module_name, module in sorted(sys.modules.items())
+        if module_name == home
+        or (
+            module_name.startswith(("respraft.keyspace.", "respraft.commands."))
+            and hasattr(module, name)
+            and (home, name) in _imports(module.__file__)
+        )
+    ]
+
+
+@cache
+def _imports(path: str) -> set[tuple[str | None, str]]:
+    statements = ast.parse(Path(path).read_text(encoding="utf-8")).body
+    return {
+        (each.module, it.name) for each in statements if type(each) is ast.ImportFrom for it in each.names
+    }
+
+
+USUAL: Final = Sizes(BY_NODE)
+"""The sizes of the product."""

@@ -1,0 +1,129 @@
+"""Each number of the keyspace is varied by the simulator, or is a part of a format."""
+
+import ast
+import importlib
+import random
+from pathlib import Path
+from typing import Final
+
+from respraft.keyspace import record
+from respraft.keyspace.settings import DEFAULTS
+from tests.simulation import churn, sizes
+
+FORMAT: Final = {
+    "chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
+    "counts.COUNT_MAX": "The most that the byte of a count holds.",
+    "elements.HEAD_BYTES": "The length of a stored head.",
+    "executed._SEQUENCE_BYTES": "The width of a stored sequence number.",
+    "field_deadlines.HEAD_BYTES": "The length of a stored head.",
+    "first_release.CONVERSION_LEVEL": "A feature level.",
+    "first_release._HASHED": "A bit of a stored number.",
+    "hashes._HASHTABLE": "A stored flag.",
+    "hashes._DEADLINE_BYTES _TIMES_END": "Widths and offsets of stored times.",
+    "integers.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
+    "integers.ABSENT": "A marker, not a size.",
+    "packed.PAIR_BYTES _LENGTH_MAX": "The width of two stored lengths, and the most that one holds.",
+    "packed.ABSENT": "A marker, not a size.",
+    "record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES": "Database numbers in store keys.",
+    "record.STRING HASH LIST SET SORTED_SET STREAM": "Stored types.",
+    "record.HAS_DEADLINE HAS_REFERENCE PARTS_EXPIRE EXPIRES _TYPE": "Bits of a record's first byte.",
+    "database._SPECIAL": "Bits of a record's first byte.",
+    "record.NO_DEADLINE NEVER": "Markers in a stored time.",
+    "record.VALUE_AT _REFERENCE_BYTES _DEADLINE_END": "Widths and offsets in a record.",
+    "record.PLACES PLACE_BYTES": "The width of the hash in front of a store key.",
+    "scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": "Widths in a packed sorted set.",
+    "scores.ABSENT": "A marker, not a size.",
+    "scripts._LOADED_ROWS": "The number of a collection in store keys.",
+    "sets._INTSET _HASHTABLE": "Stored flags.",
+    "stream_groups._ID_BYTES": "The width of an entry's id.",
+    "stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": "Widths and offsets in a stream node.",
+    "stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
+    "stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
+    "streams.UNKNOWN_COUNT": "A marker, not a size.",
+}
+"""Numbers that cannot vary, each with the reason."""
+
+OF_THE_CONVERSION: Final = sizes.names_in(
+    "keyspace.first_release.WRITE_BYTES WRITES_PER_FLUSH ENTRIES_AT_ONCE"
+)
+"""No simulated node has rows of the first release (`tests/unit/keyspace/test_first_release.py` has them)."""
+
+TABLES: Final = {**sizes.BY_SEED, **sizes.WITHOUT_ACCOUNTS, **sizes.BY_NODE}
+VARIED: Final = [name for line in TABLES for name in sizes.names_in(line)]
+SOURCES: Final = {
+    path.stem: ast.parse(path.read_text(encoding="utf-8"))
+    for path in Path(record.__file__).parent.glob("[a-z]*.py")
+}
+
+
+def _numbers() -> set[str]:
+    """Return the names of all numbers that the modules of the keyspace define."""
+    found = set()
+    for stem, tree in SOURCES.items():
+        variables = vars(importlib.import_module(f"respraft.keyspace.{stem}"))
+        for statement in tree.body:
+            if isinstance(statement, ast.Assign | ast.AnnAssign):
+                names = [each for each in ast.walk(statement) if isinstance(each, ast.Name)]
+                stored = [each.id for each in names if isinstance(each.ctx, ast.Store)]
+                found |= {
+                    f"keyspace.{stem}.{name}" for name in stored if type(variables.get(name)) in (int, float)
+                }
+    return found
+
+
+def test_each_number_is_varied_or_a_part_of_a_format() -> None:
+    fixed = [f"keyspace.{name}" for line in FORMAT for name in sizes.names_in(line)]
+    known = [
+        *fixed,
+        *OF_THE_CONVERSION,
+        *sizes.ARGUMENTS,
+        *(name for name in VARIED if name.startswith("keyspace.")),
+    ]
+    known.remove("keyspace.removals._FORMAT")  # A text that follows from a number.
+    assert sorted(_numbers() - {*known}) == [], "add it to a table of sizes.py, or with a reason to FORMAT"
+    assert sorted(known) == sorted(_numbers()), "a table names a number twice, or one that is gone"
+
+
+def test_each_varied_number_gets_several_values() -> None:
+    drawn = [sizes.Sizes(TABLES, random.Random(seed)).values for seed in range(30)]
+    assert [name for name in VARIED if len({values[name] for values in drawn}) < 2] == []
+
+
+def test_no_varied_number_is_copied_where_the_simulator_cannot_reach_it() -> None:
+    """A default argument or a derived constant gets its value at the import."""
+    copied = set()
+    for stem, tree in SOURCES.items():
+        varied = {
+            name
+            for full in VARIED
+            for variables, name in sizes.places_of(full)
+            if variables["__name__"] == f"respraft.keyspace.{stem}"
+        }
+        constants = [each for each in tree.body if isinstance(each, ast.Assign | ast.AnnAssign)]
+        for part in (*constants, *(each for each in ast.walk(tree) if isinstance(each, ast.arguments))):
+            names = [each for each in ast.walk(part) if isinstance(each, ast.Name)]
+            copied |= {
+                f"{stem}.{each.id}" for each in names if each.id in varied and isinstance(each.ctx, ast.Load)
+            }
+    # `sizes.of_a_run` replaces the defaults, and the constant that follows from SLOTS.
+    assert copied == {
+        "executed.GENERATION_BYTES_MAX",
+        "scripts.GENERATION_BYTES_MAX",
+        "scripts.LOADED_BYTES_MAX",
+        "removals.SLOTS",
+    }
+
+
+def test_a_run_sets_each_copy_of_a_number_and_restores_it() -> None:
+    places = sizes.places_of("keyspace.record.INLINE_BYTES_MAX")
+    assert {"respraft.keyspace.texts", "respraft.commands.context"} <= {
+        each["__name__"] for each, _ in places
+    }
+    with sizes.of_a_run(sizes.Sizes(sizes.BY_SEED)):
+        assert {variables[name] for variables, name in places} == {5}
+    assert {variables[name] for variables, name in places} == {4096}
+
+
+def test_clients_change_each_setting_that_decides_an_encoding() -> None:
+    left_out = DEFAULTS.keys() - {name.decode() for name in churn.THRESHOLDS}
+    assert left_out == {"list-compress-depth", "notify-keyspace-events", "watch-history-max-revisions"}
