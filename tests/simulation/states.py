@@ -84,6 +84,8 @@ class SimulatedStates(States):
     def _install(self, install: InstallSnapshot, disk: "StateDisk") -> None:
         node = self._node
         node.storage_point(node.world.faults.opening_crashes)
+        if install.state_number < max(node.states):
+            return  # Production opens snapshots on one thread, so it offers none after a later one.
         node.states[install.state_number] = disk
         if self._owner.install_snapshot(install):
             node.say(f"installs a state as of {install.point.index}")
