@@ -8,10 +8,11 @@ import struct
 from typing import Any, Final, NamedTuple
 
 _NAME_BYTES: Final = 32
-_RECORD: Final = struct.Struct(f"<QQQ{_NAME_BYTES}s{_NAME_BYTES}s")
+_RECORD: Final = struct.Struct(f"<QQQB{_NAME_BYTES}s{_NAME_BYTES}s")
 _NAME: Final = struct.Struct(f"{_NAME_BYTES}s")
 _BOTH_NAMES: Final = struct.Struct(f"{2 * _NAME_BYTES}s")
 _COMMAND_AT: Final = _RECORD.size - 2 * _NAME_BYTES
+_PROGRESS_AT: Final = _COMMAND_AT - 1
 _CALLED_AT: Final = _RECORD.size - _NAME_BYTES
 
 RECORD_BYTES: Final = _RECORD.size
@@ -31,6 +32,8 @@ class Step(NamedTuple):
     """Empty: no command is running."""
     called: str
     """The last command that a transaction or script has called."""
+    progress: int = 0
+    """Changes whenever a command begins, also inside a transaction or script."""
 
     @property
     def can_be_skipped(self) -> bool:
@@ -59,8 +62,8 @@ def step_in(record: bytes) -> Step | None:
     """Return the step that a record shows. None: the node is between steps."""
     if len(record) != RECORD_BYTES:
         return None
-    number, entry, term, command, called = _RECORD.unpack(record)
-    return Step(number, entry, term, _text(command), _text(called)) if number else None
+    number, entry, term, progress, command, called = _RECORD.unpack(record)
+    return Step(number, entry, term, _text(command), _text(called), progress) if number else None
 
 
 def _text(name: bytes) -> str:
@@ -68,13 +71,14 @@ def _text(name: bytes) -> str:
 
 
 class Activity:
-    """Writes the record. A command that follows an equal one costs no write."""
+    """Writes the record. A command that follows an equal one writes one byte."""
 
     def __init__(self) -> None:
         """Begin with a record that only this process sees."""
         self.record: Any = bytearray(RECORD_BYTES)
         """Any writable buffer of this size."""
         self._steps = 0
+        self._progress = 0
         self._command = b""
         self._called = b""
 
@@ -87,16 +91,18 @@ class Activity:
         """Begin a log entry, or reads (0, 0)."""
         self._steps += 1
         self._command = self._called = b""
-        _RECORD.pack_into(self.record, 0, self._steps, entry, term, b"", b"")
+        _RECORD.pack_into(self.record, 0, self._steps, entry, term, 0, b"", b"")
 
     def command(self, name: bytes) -> None:
         """Begin a command. `name` is that of its definition. Empty: the commands of the entry have run."""
+        self._advance()
         if name is not self._command or self._called:
             self._command, self._called = name, b""
             _BOTH_NAMES.pack_into(self.record, _COMMAND_AT, name[:_NAME_BYTES])
 
     def call(self, name: bytes) -> None:
         """Begin a command inside a transaction or script."""
+        self._advance()
         if name is not self._called:
             self._called = name
             _NAME.pack_into(self.record, _CALLED_AT, name)
@@ -104,3 +110,7 @@ class Activity:
     def end(self) -> None:
         """End the step."""
         self.record[:] = _IDLE
+
+    def _advance(self) -> None:
+        self._progress = (self._progress + 1) & 0xFF
+        self.record[_PROGRESS_AT] = self._progress

@@ -91,9 +91,9 @@ class NodeConfig:
     it."""
 
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)
-    """A node that is stuck for so many seconds in one log entry or read exits. The last line of its log names
-    the entry and the command. Waits for the disk or a processor, and pauses of the process, do not count. 0:
-    never."""
+    """A node that is stuck for so many seconds in one command exits. A whole log entry may take 15 times as
+    long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
+    and pauses of the process, do not count. 0: never."""
 
     def __post_init__(self) -> None:
         check_ranges("node", self)

@@ -5,6 +5,9 @@ It reads the node's activity record (`activity.py`), and asks the kernel what th
 for which one step lasts counts while the node computes or sleeps. It does not count while the node waits for
 the disk or a processor, or is paused.
 
+The limit holds for each command. A step that goes from one command to the next is slow, and will end. To stop
+its node would make an outage out of a pause, so such a step gets `SLOW_STEP_FACTOR` times as long.
+
 To end the node, the watchdog logs the entry and the command, and sends `EXIT_SIGNAL`. The watchdog ends when
 its node does. Only `respraft server` has one, so it never ends a program that uses the library.
 """
@@ -24,6 +27,9 @@ from respraft.logs import log_to_stderr
 
 SAMPLE_S: Final = 0.25
 """How often the watchdog looks at its node."""
+
+SLOW_STEP_FACTOR: Final = 15
+"""A step that makes progress may last so many times the limit."""
 
 EXIT_SIGNAL: Final = EXIT_STUCK
 """A real-time signal. The node saves its stack and calls `_exit` with the signal's number. SIGKILL would not
@@ -55,18 +61,21 @@ class Stopwatch:
     def __init__(self) -> None:
         """Begin without a step."""
         self._last = Sample(None)
-        self._stuck_s = 0.0
+        self._command_s = self._step_s = 0.0
 
     def add(self, sample: Sample) -> float:
         """Take the sample that follows the last one after `SAMPLE_S`. Return the seconds so far."""
         last, self._last = self._last, sample
         if sample.step is None or last.step is None or sample.step.number != last.step.number:
-            self._stuck_s = 0.0
-        elif sample.state == last.state == _SLEEPING and not sample.held:
-            self._stuck_s += SAMPLE_S  # Not the real time, which also passes while the whole host is paused.
+            self._command_s = self._step_s = 0.0
+            return 0.0
+        if sample.state == last.state == _SLEEPING and not sample.held:
+            passed_s = SAMPLE_S  # Not the real time, which also passes while the whole host is paused.
         else:
-            self._stuck_s += sample.processor_s - last.processor_s
-        return self._stuck_s
+            passed_s = sample.processor_s - last.processor_s
+        self._step_s += passed_s
+        self._command_s = self._command_s + passed_s if sample.step == last.step else 0.0
+        return max(self._command_s, self._step_s / SLOW_STEP_FACTOR)
 
 
 def sample_of(pid: int, record: Path) -> Sample:

@@ -513,7 +513,8 @@ class Execution:
             cost = max(self._cost_of_read(), self._replied, self._budget.used)
             if cost > HEAVY_BYTES:
                 self._meter.heavy.append(calls.commands[position])
-            left -= READ_COMMAND_BYTES + cost + self.scripting.read_work * READ_ELEMENT_BYTES
+            cost += (self.scripting.read_work + self._budget.passed) * READ_ELEMENT_BYTES
+            left -= READ_COMMAND_BYTES + cost
             position += 1
         return replies
 

@@ -38,13 +38,16 @@ class OverBudget(Exception):
 class Budget:
     """See the module's docstring. Outside of a command there is no limit."""
 
-    __slots__ = ("_bytes_max", "_pinned", "_written", "held", "pinned_bytes", "stored", "touched")
+    __slots__ = ("_bytes_max", "_pinned", "_written", "held", "passed", "pinned_bytes", "stored", "touched")
 
     def __init__(self) -> None:
         self.held = 0
         """Begins anew for each command of a transaction or a script, because the earlier ones have let go."""
         self.stored = 0
         self.touched = 0
+        self.passed = 0
+        """Deleted rows that iterations have passed over in the write buffer. This is no charge, because it
+        differs between nodes. It can only end a turn of reads."""
         self.pinned_bytes = 0
         self._bytes_max = 0
         self._pinned: dict[tuple[bytes, bytes], int] = {}  # Sizes by prefix and key.
@@ -53,7 +56,7 @@ class Budget:
     def begin(self, bytes_max: int) -> None:
         """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
         self._bytes_max = bytes_max
-        self.held = self.stored = self.touched = 0
+        self.held = self.stored = self.touched = self.passed = 0
         if self._written:
             self._written = {}
 

@@ -564,6 +564,8 @@ class Rows:
                 value = newest(key, over)
                 if value is not None:
                     yield key, value
+                else:
+                    self.budget.passed += 1
                 key = next(changed, None)
             if key != other:
                 yield other, stored_value
@@ -571,6 +573,8 @@ class Rows:
             value = newest(key, over)
             if value is not None:
                 yield key, value
+            else:
+                self.budget.passed += 1
             key = next(changed, None)
 
 

@@ -16,7 +16,7 @@ from tests.process.eventually import eventually
 
 DEFECTS = '''
 """Python imports this at its start. It plants defects into the commands APPEND and STRLEN."""
-import ctypes, os
+import ctypes, os, time
 
 def planted(function):
     def run(ctx, args):
@@ -25,6 +25,8 @@ def planted(function):
                 pass
         if args[1] == b"deadlock":
             ctypes.PyDLL(None).sleep(3600)  # With the interpreter lock.
+        if args[1] == b"slow":
+            time.sleep(0.5)
         if args[1] == b"abort":
             os.kill(os.getpid(), 9)
         if args[1] == b"fatal":
@@ -163,6 +165,14 @@ def test_a_hang_in_a_read_needs_only_a_restart(start):
         "in a read, in the command STRLEN. The node stops. Start the node again"
     )
     cluster.start()
+
+
+def test_an_entry_of_many_slow_commands_is_no_hang(start):
+    cluster = start(1)
+    with cluster.client(1) as client, client.pipeline() as transaction:
+        for _ in range(7):
+            transaction.append("slow", "x")
+        assert transaction.execute() == [1, 2, 3, 4, 5, 6, 7]
 
 
 def test_an_internal_error_is_a_metric_and_an_event(start):

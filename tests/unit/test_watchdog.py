@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from respraft.activity import Activity, Step
-from respraft.watchdog import SAMPLE_S, Sample, Stopwatch, sample_of
+from respraft.watchdog import SAMPLE_S, SLOW_STEP_FACTOR, Sample, Stopwatch, sample_of
 
 STEP = Step(1, 7, 2, "SET", "")
 
@@ -41,8 +41,14 @@ def test_each_step_begins_at_zero():
     assert seconds([*stuck, Sample(None), Sample(STEP, "S")]) == 0
 
 
-def test_the_commands_of_one_entry_count_together():
-    assert seconds([Sample(STEP, "S"), Sample(STEP._replace(command="GET"), "S")]) == SAMPLE_S
+def test_an_entry_that_makes_progress_gets_more_time():
+    slow = [Sample(STEP._replace(progress=number // 4), "R", number / 4) for number in range(241)]
+    assert seconds(slow) == 60 / SLOW_STEP_FACTOR
+
+
+def test_a_hang_behind_slow_commands_counts_from_its_beginning():
+    slow = [Sample(STEP._replace(progress=number), "S") for number in range(1, 20)]
+    assert seconds(slow + [Sample(STEP, "S")] * 9) == 8 * SAMPLE_S
 
 
 def test_a_paused_process_is_seen_as_held(tmp_path):
@@ -56,7 +62,7 @@ def test_a_paused_process_is_seen_as_held(tmp_path):
         os.waitpid(process.pid, os.WUNTRACED)
         sample = sample_of(process.pid, record)
         process.kill()
-    assert (sample.step, sample.state, sample.held) == (STEP, "T", True)
+    assert (sample.step, sample.state, sample.held) == (STEP._replace(progress=1), "T", True)
 
 
 def test_the_record_follows_entries_commands_and_their_calls():
@@ -65,11 +71,11 @@ def test_the_record_follows_entries_commands_and_their_calls():
     activity.begin(7, 2)
     activity.command(b"EVAL")
     activity.call(b"XGROUP|CREATE")
-    assert activity.step == Step(1, 7, 2, "EVAL", "XGROUP CREATE")
+    assert activity.step == Step(1, 7, 2, "EVAL", "XGROUP CREATE", 2)
     activity.command(b"EVAL")
-    assert activity.step == Step(1, 7, 2, "EVAL", "")
+    assert activity.step == Step(1, 7, 2, "EVAL", "", 3)
     activity.begin(8, 2)
     activity.command(b"EVAL")
-    assert activity.step == Step(2, 8, 2, "EVAL", "")
+    assert activity.step == Step(2, 8, 2, "EVAL", "", 4)
     activity.end()
     assert activity.step is None

@@ -66,3 +66,12 @@ def test_the_code_of_a_library_is_charged_each_time_it_is_decoded(command):
     machine = machine_at(3, [b"FUNCTION", b"LOAD", LIBRARY + FUNCTION % 0 + b"--" + b"x" * 1_000_000])
     assert len(transaction(machine, [command] * 100)) == 100
     assert str(transaction(machine, [command] * 2200)).startswith("ERR")
+
+
+def test_deleted_rows_that_a_read_passes_over_end_the_turn():
+    keys = [b"%d" % number for number in range(20_000)]
+    machine = machine_at(3, [b"MSET", *[word for key in keys for word in (key, b"1")]])
+    machine.flush()
+    machine.apply(2, NOON, [[b"DEL", *keys[1:]]], [], [])
+    machine.commit({})
+    assert machine.read([(0, [b"RANDOMKEY"]) for _ in range(3)], NOON, NOON) == [b"0"]
