@@ -807,7 +807,7 @@ MUTATIONS: Final = (
     Mutation("a node votes twice in a term", 30, _two_votes_per_term, _EVEN, first=4),
     Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=1),
     Mutation("a wiped node votes", 150, _wiped_node_votes, _WIPES, first=3),
-    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=21),
+    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=27),
     Mutation("another cluster removes a node", 30, _removed_by_another_cluster, _FOREIGNERS),
     Mutation(
         "entries of older terms are committed by counting", 30, _commit_by_older_term, _SHORT_REIGNS, first=1
@@ -843,14 +843,14 @@ MUTATIONS: Final = (
         150,
         _time_of_voters_not_heard,
         _RESTARTS,
-        first=36,
+        first=57,
     ),
     Mutation(
         "reads run before an entry of the leader's term is committed",
         150,
         _reads_before_own_term,
         _SHORT_REIGNS,
-        first=30,
+        first=56,
     ),
     Mutation(
         "a read joins a round that was sent earlier",
@@ -869,10 +869,10 @@ MUTATIONS: Final = (
         first=28,
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=2),
-    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=35),
-    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=64),
-    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=11),
-    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=74),
+    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=54),
+    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=70),
+    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=14),
+    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=86),
     Mutation(
         "a promise lasts for the voter's own election timeout",
         150,
@@ -882,7 +882,7 @@ MUTATIONS: Final = (
     ),
     Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=45),
     Mutation("reads run before their index is applied", 30, _read_before_applied, first=3),
-    Mutation("reads expire keys with the node's clock", 30, _reads_expire_by_own_clock, first=65),
+    Mutation("reads expire keys with the node's clock", 30, _reads_expire_by_own_clock, first=84),
     Mutation("the sequence of batches is not checked", 30, _sequence_not_checked, first=3),
     Mutation("a gap in the sequence of batches is accepted", 30, _gap_accepted, _GAPS, first=3),
     Mutation("sessions are lost at a restart", 30, _sessions_lost_at_restart, first=1),
@@ -900,7 +900,7 @@ MUTATIONS: Final = (
     Mutation(
         "a rejoined node leaves the lost one in the configuration", 30, _replaced_one_stays, _REJOINS, first=4
     ),
-    Mutation("sessions of removed nodes stay", 60, _removed_ids_are_forgotten, _CHANGES, first=13),
+    Mutation("sessions of removed nodes stay", 60, _removed_ids_are_forgotten, _CHANGES, first=25),
     Mutation("a node drops effects when it has no answers", 30, _effects_without_answers_are_dropped),
-    Mutation("state and applied index are written separately", 150, _state_and_index_in_two_writes, first=67),
+    Mutation("state and applied index are written separately", 150, _state_and_index_in_two_writes, first=69),
 )

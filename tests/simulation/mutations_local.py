@@ -229,6 +229,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _undone_deletions_are_remembered,
         _BUSY_CHURN,
+        first=1,
         shows=f"{_RECOUNT}|{_DIFFERS}",
     ),
     Mutation(
@@ -281,7 +282,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _a_try_has_one_key,
         WORKERS,
-        first=3,
+        first=4,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(
@@ -289,7 +290,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=3,
+        first=9,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(

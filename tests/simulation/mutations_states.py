@@ -252,7 +252,7 @@ def _deleted_collections_stay() -> Sequence[Replacement]:
 STATE_MUTATIONS: Final = (
     Mutation("random choices are the node's own", 30, _random_choices_are_the_nodes_own, _ALL_TYPES),
     Mutation("rows of deleted collections stay", 30, _deleted_collections_stay, _ALL_TYPES),
-    Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=1),
+    Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=2),
     Mutation(
         "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=8
     ),
@@ -265,9 +265,11 @@ STATE_MUTATIONS: Final = (
         first=2,
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
-    Mutation("the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS),
     Mutation(
-        "a leader does not ask whether a snapshot has arrived", 60, _state_is_not_asked_for, _LOSSES, first=57
+        "the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS, first=1
+    ),
+    Mutation(
+        "a leader does not ask whether a snapshot has arrived", 60, _state_is_not_asked_for, _LOSSES, first=62
     ),
     Mutation(
         "a leader waits for a receiver that has died",
@@ -292,7 +294,7 @@ STATE_MUTATIONS: Final = (
         150,
         _another_state_is_carried_on,
         _ALIKE,
-        first=24,
+        first=46,
     ),
     Mutation("replaced values stay", 30, _replaced_values_stay),
 )
