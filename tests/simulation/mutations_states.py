@@ -276,7 +276,7 @@ STATE_MUTATIONS: Final = (
         300,
         _dead_receivers_are_waited_for,
         _CRASHES,
-        first=34,
+        first=154,
     ),
     Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED, first=4),
     Mutation(
