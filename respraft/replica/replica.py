@@ -420,6 +420,11 @@ class Replica:
         return self._applier.index
 
     @property
+    def has_session(self) -> bool:
+        """Return whether this process's session is open. Its entry follows all that preceded the start."""
+        return self._origin.session != 0
+
+    @property
     def congested(self) -> bool:
         """Return whether so much is in flight that client sockets should not be read."""
         return self._origin.congested

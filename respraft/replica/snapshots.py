@@ -49,7 +49,7 @@ class Snapshots:
         """Up to here, the state on disk survives a crash without the log."""
         self._flushing: SnapshotPoint | None = None  # What `durable` becomes when the flush ends.
         self._under_way = False  # A flush is running, maybe of a state that has been replaced since.
-        self._wanted = self._cut_all = False
+        self._wanted = self._cut_wanted = self._cut_all = False
         self.state_is_wrong = False
         """This state differs from that of other nodes. Until a snapshot replaces it, this node applies
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
@@ -59,9 +59,10 @@ class Snapshots:
 
     # Flushing
 
-    def want_flush(self) -> None:
-        """Flush the state soon, and cut the log as far as no peer needs it."""
+    def want_flush(self, *, cut_all: bool = True) -> None:
+        """Flush the state soon. `cut_all`: cut the log as far as no peer needs it, without a margin."""
         self._wanted = True
+        self._cut_wanted |= cut_all
 
     def flushed(self) -> None:
         """Take note that a flush is complete, and cut the log."""
@@ -77,7 +78,7 @@ class Snapshots:
         """Begin a flush if one is due. Return the function that completes it on another thread."""
         if self._under_way or not (self._wanted or self._compaction.due):
             return None
-        self._cut_all, self._wanted = self._wanted, False
+        self._cut_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
         self._compaction.flush_begun()
         flush = self._machine.begin_flush()
         if flush is not None:

@@ -5,6 +5,10 @@ its password is that of the configuration (`client.requirepass`).
 
 A node checks a command when it arrives. This gives quick answers, and entries in ACL LOG. But the node may
 not know the last change of the rules yet, so writes are checked again when they are applied.
+
+After a start, the node may lack changes that were acknowledged long ago. It accepts logins all the same,
+because operators need a node that has no leader. Until it has caught up, it checks these logins again after
+each change, and closes the connections whose password is not valid.
 """
 
 import itertools
@@ -13,8 +17,9 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
+from weakref import WeakKeyDictionary
 
-from respraft.commands.access_rules import STORED_LEVEL, Denial, User, changed, unreadable_error
+from respraft.commands.access_rules import STORED_LEVEL, Denial, User, changed, hash_of, unreadable_error
 from respraft.commands.definition import CALLS, Args, Definition
 from respraft.commands.effects import USERS_CHANGED
 from respraft.commands.table import CommandTable
@@ -55,7 +60,26 @@ class Caller(Protocol):
 class Account(Caller, Protocol):
     """A connection with its user."""
 
+    @property
+    def authenticated(self) -> bool: ...
+
     def renew_check(self) -> None: ...
+
+
+class Host(Protocol):
+    """The node whose state has the users."""
+
+    def has_caught_up(self) -> bool:
+        """Tell whether it has applied all entries that were committed before its start."""
+        ...
+
+    def expel(self, client: Any) -> None:
+        """Close a connection at once, and drop its commands."""
+        ...
+
+    def keep_users(self) -> None:
+        """Make the present users durable soon. Without a leader, a node cannot replay the end of its log."""
+        ...
 
 
 @dataclass(slots=True)
@@ -111,6 +135,9 @@ class Accounts(EffectReceiver):
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
         self._reported: list[bytes] = []  # Unreadable users.
+        self._host: Host | None = None
+        self._catching_up: Host | None = None  # The host, until it has caught up.
+        self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Password hashes until then.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
 
@@ -121,6 +148,7 @@ class Accounts(EffectReceiver):
         *,
         describe: Callable[[Any], bytes],
         keeps_channels: Callable[[Any], bool],
+        host: Host | None = None,
     ) -> None:
         """Use the users of the replicated state from now on.
 
@@ -129,7 +157,9 @@ class Accounts(EffectReceiver):
             effects: Tell when they change.
             describe: Returns a connection's line in CLIENT LIST.
             keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
+            host: The node. None: the users are never outdated.
         """
+        self._host = self._catching_up = host
         self._users = users
         self._describe = describe
         self._keeps_channels = keeps_channels
@@ -197,6 +227,8 @@ class Accounts(EffectReceiver):
         if user is None or not user.has_password(password):
             self._note(client, AUTH, command, name)
             raise wrong_password()
+        if self._catching_up is not None:
+            self._early[client] = hash_of(password)
         return user
 
     def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
@@ -242,14 +274,19 @@ class Accounts(EffectReceiver):
             check(args)
 
     def renew_if_changed(self) -> None:
-        """Call `renew` if the rules have changed since the last time."""
+        """Call `renew` if the rules have changed since the last time. Call this after applying entries."""
         users = self._users()
         if users is not None and users.changes != self._known:
             self.renew()
+        if self._catching_up is not None and self._catching_up.has_caught_up():
+            self._catching_up = None
+            self._early.clear()
 
     def on_effects(self, _effects: Sequence[Any]) -> None:
         """Take over new rules."""
         self.renew()
+        if self._host is not None:
+            self._host.keep_users()
 
     def on_effects_missed(self) -> None:
         """Take over new rules, if there are some."""
@@ -265,8 +302,15 @@ class Accounts(EffectReceiver):
                 continue
             client.user = user or User(client.user.name)  # A new one has no rights.
             client.renew_check()
-            if user is None or not self._keeps_channels(client):
+            if self._catching_up is not None and client.authenticated and not self._could_log_in(client):
+                self._catching_up.expel(client)
+            elif user is None or not self._keeps_channels(client):
                 self._dismiss(client)
+
+    def _could_log_in(self, client: Account) -> bool:
+        """Tell whether the present rules accept a login that was made before the node had caught up."""
+        user = client.user
+        return user.enabled and (user.without_password or self._early.get(client) in user.passwords)
 
     def _note(
         self, client: Caller, reason: str, what: bytes, user: bytes, *, in_transaction: bool = False

@@ -199,6 +199,7 @@ class Server(Connections):
             self.effects,
             describe=partial(describe, self),
             keeps_channels=self._keeps_channels,
+            host=self,
         )
 
     # -- Start and stop ------------------------------------------------------------------------------
@@ -298,6 +299,23 @@ class Server(Connections):
         """Return the error reply for refused commands."""
         refused = self.replica.status().refused if refusal is Refusal.NO_CLUSTER else None
         return refusal_error(refusal, no_cluster=refused or NO_CLUSTER)
+
+    # -- accounts.Host -------------------------------------------------------------------------------
+
+    def has_caught_up(self) -> bool:
+        """Tell whether this node has applied all entries that were committed before its start."""
+        return self.replica.has_session
+
+    def expel(self, client: ClientConnection) -> None:
+        """Close a connection at once, and drop its commands."""
+        self.withdraw(client)
+        client.abort()
+        self.disconnected(client)
+
+    def keep_users(self) -> None:
+        """Flush the state, so that a start without a leader finds the present passwords."""
+        self.replica.snapshots.want_flush(cut_all=False)
+        self.driver.wake()
 
     # -- local.ServerView ----------------------------------------------------------------------------
 
@@ -513,7 +531,7 @@ class Server(Connections):
             self._leader_news.stop()
 
     def _give(self, answers: Iterable[Answer]) -> None:
-        """Give the answers of a turn to the clients."""
+        """Give the answers of a turn to the clients. A turn that has applied entries may have none."""
         self.accounts.renew_if_changed()  # Some answers may be forbidden by now.
         answers = self.waiting.take_answers(answers)
         self.answer_late()  # Workers come first, so that they wait again when the next pushes arrive.

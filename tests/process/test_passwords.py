@@ -1,5 +1,6 @@
 """Passwords, as real Redis clients use them, and as nodes use them among themselves."""
 
+import socket
 import subprocess
 from contextlib import ExitStack
 from functools import partial
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from tests.process import wire
 from tests.process.cluster import Cluster, ClusterFactory
 from tests.process.eventually import eventually
 from tests.process.ports import LOOPBACK
@@ -98,3 +100,55 @@ def test_the_secret_is_replaced_while_the_cluster_runs(make_cluster: ClusterFact
 
 def _has_changed(cluster: Cluster, node_id: int, times: int) -> bool:
     return cluster.log_text(node_id).count("new connections use the new secret") == times
+
+
+def _send(cluster: Cluster, node_id: int, *lines: str) -> wire.Connection:
+    """Return a new connection that has got OK for each line but the last, whose reply is not read yet."""
+    connection = wire.Connection(socket.create_connection((LOOPBACK, cluster.nodes[node_id].client_port)))
+    for line in lines[:-1]:
+        connection.send(line)
+        assert connection.read() == b"OK"
+    connection.send(lines[-1])
+    return connection
+
+
+def test_a_login_with_outdated_rules_ends_when_the_node_has_caught_up(cluster: Cluster) -> None:
+    admin = cluster.client(1, username="admin", password="right")
+    with cluster.client(1) as first:
+        for name in ("admin", "changed", "deleted", "disabled"):
+            first.execute_command(f"ACL SETUSER {name} on >right >old ~* &* +@all")
+        first.rpush("jobs", "job")
+    assert cluster.stop(3) == 0
+    for line in ("SETUSER changed <old", "DELUSER deleted", "SETUSER disabled off", "SETUSER default >new"):
+        admin.execute_command(f"ACL {line}")
+    cluster.kill(1, 2)
+    cluster.launch(3)
+    cluster.wait_listening(3)
+    right = _send(cluster, 3, "AUTH changed right", "LLEN jobs")
+    outdated = [
+        _send(cluster, 3, *login, line)
+        for login in ([], ["AUTH changed old"], ["AUTH deleted right"], ["AUTH disabled right"])
+        for line in ("SET key value", "LRANGE jobs 0 -1", "BLPOP jobs 0")
+    ]
+    assert cluster.status(3)["role"] != "leader"
+
+    cluster.start(1, 2)
+    assert [each.read() for each in outdated] == ["the connection is closed"] * len(outdated)
+    assert right.read() == 1
+    right.send("ACL SETUSER changed resetpass >newer | GET key | LLEN jobs")
+    assert [right.read() for _ in range(3)] == [b"OK", None, 1]
+    for each in (admin, right, *outdated):
+        each.close()
+
+
+def test_a_restarted_node_without_a_leader_knows_the_last_password(cluster: Cluster) -> None:
+    with cluster.client(1, single_connection_client=True) as client:
+        client.config_set("requirepass", PASSWORD)
+        eventually(lambda: client.info("persistence")["rdb_saves"])
+    cluster.kill(1, 2, 3)
+    cluster.launch(1)
+    cluster.wait_listening(1)
+    with cluster.client(1) as stranger, pytest.raises(redis.AuthenticationError):
+        stranger.info()
+    with cluster.client(1, password=PASSWORD) as operator:
+        assert operator.execute_command("RAFT.STATUS")
