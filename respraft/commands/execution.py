@@ -360,20 +360,20 @@ class Execution:
         assert function is not None, "`Finder` returns no others"
         try:
             reply: Reply = function(self._context, args)
-        except OverBudget:
-            raise self._too_big() from None
+        except OverBudget as over:
+            raise self._too_big(over.args[0]) from None
         finally:
             self._replied = 0
         if charges:
             self._replied = size_of(reply)
             if self._replied > COMMAND_BYTES_MAX:
-                raise self._too_big()
+                raise self._too_big(COMMAND_BYTES_MAX)
         return reply
 
-    def _too_big(self) -> ReplyError:
+    def _too_big(self, limit: int) -> ReplyError:
         """Use up the bytes of the running command, and return its error."""
         self._context.bytes_left = -1
-        return too_big(COMMAND_BYTES_MAX)
+        return too_big(limit)
 
     def _ends_early(self) -> bool:
         """Tell whether the commands of the entry have done so much work that it ends here."""
@@ -410,7 +410,7 @@ class Execution:
             self._meter.count_failure(definitions[position], replies[-1])
             replied += self._replied
             if replied > COMMAND_BYTES_MAX:
-                raise self._too_big()
+                raise self._too_big(COMMAND_BYTES_MAX)
         return replies
 
     def _call(self, args: Args) -> Reply:

@@ -32,7 +32,8 @@ Charges: TypeAlias = tuple[int, int, int, int]
 
 
 class OverBudget(Exception):
-    """The command needs more bytes than it may use. Command functions let it pass."""
+    """The command needs more bytes than it may use. Command functions let it pass. Its argument is the
+    limit."""
 
 
 class Budget:
@@ -78,14 +79,14 @@ class Budget:
         """Charge bytes that stay in memory until the command ends."""
         self.held += size
         if 0 < self._bytes_max < self.held:
-            raise OverBudget
+            raise OverBudget(self._bytes_max)
         self.touch(size)
 
     def touch(self, size: int) -> None:
         """Charge bytes that are copied or searched."""
         self.touched += size
         if 0 < self._bytes_max * TOUCHED_PER_HELD < self.touched:
-            raise OverBudget
+            raise OverBudget(self._bytes_max * TOUCHED_PER_HELD)
 
     def touch_row(self, row: bytes) -> None:
         """Charge copying a row, or a part of one, if it is large."""
@@ -122,7 +123,7 @@ class Budget:
             self._written[version] = None
         self.stored += size
         if self.stored > self._bytes_max:
-            raise OverBudget
+            raise OverBudget(self._bytes_max)
 
     def mark(self) -> Charges:
         """Return the charges so far, for `rewind`."""

@@ -75,6 +75,12 @@ def loading() -> ReplyError:
     return ReplyError("LOADING", "respraft is replaying its log. Nothing was executed. Try again later")
 
 
+def diverged() -> ReplyError:
+    """The node has given up its data, and waits for that of the leader. The command was not executed."""
+    text = "this node's data differs from that of the majority, and is being replaced. Nothing was executed"
+    return ReplyError("LOADING", f"{text}. Use another node, or try again later")
+
+
 def no_cluster(text: str) -> ReplyError:
     """The node belongs to no cluster. The command was not executed. `text` says what to do."""
     return ReplyError("NOCLUSTER", text)

@@ -32,7 +32,7 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.machine import Command
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import OK, Reply
 from respraft.server import status
 from respraft.server.clients import ClientConnection
@@ -297,6 +297,8 @@ class Server(Connections):
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return the error reply for refused commands."""
+        if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
+            return diverged()
         refused = self.replica.status().refused if refusal is Refusal.NO_CLUSTER else None
         return refusal_error(refusal, no_cluster=refused or NO_CLUSTER)
 

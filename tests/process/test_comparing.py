@@ -3,9 +3,11 @@
 from typing import Final
 
 import pytest
+import redis
 
 from respraft.keyspace.record import RECORDS
 from respraft.storage.state import RocksStateStore
+from respraft.storage.state_directory import mark_wrong
 from tests.process.cluster import Cluster, ClusterFactory
 from tests.process.eventually import eventually
 
@@ -97,3 +99,17 @@ def test_the_first_write_that_shows_wrong_data_heals_the_node(make_cluster, lead
     assert "this node's fingerprint differs from that of the majority" in cluster.log_text(victim)
     assert f"node {victim}'s fingerprint differs" in cluster.log_text(other)
     assert "respraft_fingerprint_mismatches_total 1.0" in cluster.http(victim, "/metrics")[1]
+
+
+def test_a_node_that_waits_for_the_right_data_tells_its_clients_why(make_cluster):
+    cluster = make_cluster(settings=NEVER).start()
+    for node_id in cluster.nodes:
+        assert cluster.stop(node_id) == 0
+    mark_wrong(cluster.nodes[1].data)
+    cluster.launch(1)
+    cluster.wait_listening(1)
+    with (
+        cluster.client(1) as client,
+        pytest.raises(redis.BusyLoadingError, match="differs from that of the majority"),
+    ):
+        client.get("key")

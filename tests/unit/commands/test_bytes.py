@@ -404,3 +404,8 @@ def test_the_slices_of_a_long_read_share_the_limit(node, monkeypatch):
         return replies
 
     assert peak_of(read_in_turns, [words("ZRANGE zset 0 -1")]) < PEAK_MAX
+
+
+def test_the_error_names_the_limit_for_searched_bytes_if_that_is_reached(node):
+    reply = node.transaction(*["LREM list 0 absent"] * budget.TOUCHED_PER_HELD)
+    assert f"more than {budget.TOUCHED_PER_HELD * LIMIT >> 20} MiB" in reply.text
