@@ -147,7 +147,7 @@ groups:
             raft.keep_bytes_max meanwhile.
 
       - alert: RespraftDataDiffers
-        expr: max by (job) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) > 0 or increase(respraft_fingerprint_mismatches_total[2h]) > 0)
+        expr: max by (job) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the nodes have different data"

@@ -193,5 +193,7 @@ def test_a_machine_may_be_read_and_written_from_the_program_as_well(tmp_path: Pa
         with redis.Redis(port=port, socket_timeout=ANSWER_S) as client:
             client.execute_command("BOARD.ADD", "chess", "ada", 30)
         assert node.read(b"boards") == {"chess": {"ada": 30}}
-        last = node.entry(node.status().commit_index)
-        assert last.commands == ((b"BOARD.ADD", b"chess", b"ada", b"30"),)
+        # The entry that raises the feature level may follow the write.
+        entries = map(node.entry, range(1, node.status().commit_index + 1))
+        written = [entry.commands for entry in entries if entry.commands]
+        assert written == [((b"BOARD.ADD", b"chess", b"ada", b"30"),)]

@@ -82,18 +82,22 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start):
         client.rpush("jobs", "a", "b")
         client.incr("counter")
     send(cluster, leader, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
-    assert [cluster.wait(node_id) for node_id in cluster.nodes] == [EXIT_STUCK] * 3
-    for node_id in cluster.nodes:
-        assert re.search(
-            r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", last_line(cluster, node_id)
-        )
-    arguments = advised(last_line(cluster, leader))
+    # If two nodes begin the entry at the same moment, the third one never learns that it is committed.
+    eventually(lambda: len(cluster.living()) <= 1)
+    stuck = cluster.others(*cluster.living())
+    for node_id in stuck:
+        assert cluster.wait(node_id) == EXIT_STUCK
+        line = last_line(cluster, node_id)
+        assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
+    cluster.close()
+    arguments = advised(line)
 
     for node_id in cluster.nodes:
         done = skip(cluster, node_id, *arguments, "--yes")
-        assert done.returncode == 0, done.stderr
-        assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
-        assert "may have been acknowledged" in done.stdout
+        if node_id in stuck or "this node needs nothing" not in done.stderr:
+            assert done.returncode == 0, done.stderr
+            assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
+            assert "may have been acknowledged" in done.stdout
     cluster.start()
     for count, node_id in enumerate(cluster.nodes, 2):
         with cluster.client(node_id) as client:
