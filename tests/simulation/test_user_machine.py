@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from respraft.commands.meter import Meter
 from respraft.library.machine import Context, Machine
 from respraft.library.own_command import command
 from respraft.library.user_machine import UserMachine, pieces_of
@@ -18,6 +19,7 @@ from respraft.replica.machine import AttachedRead, Command, DatabaseCommand, Rep
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
+from tests.simulation.machine import Batch
 from tests.simulation.simulation import run_seed
 
 JOURNAL_BYTES: int = 4000
@@ -75,6 +77,9 @@ class Registers(Machine):
 class WithDatabases(UserMachine):
     """Adds databases as a part of the key, and a failing command after each batch."""
 
+    meter = Meter()  # For blocked clients, of which there are none.
+    batch = None
+
     def apply(
         self,
         index: int,
@@ -88,11 +93,36 @@ class WithDatabases(UserMachine):
         placed_reads = [(position, 0, _placed(database, args)) for position, database, args in reads]
         replies = super().apply(index, time_ms, placed, (), placed_reads)
         super().apply(index, time_ms, [[b"FAIL"]], (), ())
+        self.batch = Batch(commands, databases, [b""] * len(commands), [], (0, 0))
         return replies
+
+    def expire(self, index, time_ms):
+        batch, self.batch = self.batch, None
+        self.watch_entry(index, time_ms, batch)
+        return super().expire(index, time_ms)
 
     def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
         placed = [(0, _placed(database, args)) for database, args in commands]
         return super().read(placed, log_time_ms, now_ms)
+
+    def check_tally(self):
+        """A user's machine has no caches to recount."""
+
+
+class NoReference:
+    """The reference is a keyspace. Nodes with a user's machine are compared with each other, by digest."""
+
+    def __init__(self, *_args, **_options):
+        self.index = 0
+
+    def applied(self, _node, index, _time_ms, _batch):
+        self.index = max(self.index, index)
+
+    def reported(self, _node, _indexes, effects):
+        assert not effects
+
+    def compare_rows(self, _node, _index):
+        pass
 
 
 def _placed(database: int, args: Command) -> Command:
@@ -110,13 +140,14 @@ def test_seeds_with_a_users_machine(block: int, monkeypatch: pytest.MonkeyPatch)
     keys = REGISTERS + COUNTERS
     # It would log thousands of failures.
     monkeypatch.setattr(logging.getLogger("respraft.machine"), "disabled", True)
-    monkeypatch.setattr("tests.simulation.node.KeyspaceMachine", new_machine)
+    monkeypatch.setattr("tests.simulation.node.WatchedMachine", new_machine)
+    monkeypatch.setattr("tests.simulation.simulation.Reference", NoReference)
     monkeypatch.setattr("tests.simulation.client.KEYS", keys)
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)
     monkeypatch.setattr("respraft.library.user_machine.READS_S_MAX", float("inf"))
     commands = lives = installs = 0
     for seed in range(block * 10, block * 10 + 10):
-        result = run_seed(seed, overrides={"all_types": 0.0, "accounts": 0.0})
+        result = run_seed(seed, overrides={"all_types": 0.0, "accounts": 0.0, "churn": 0.0, "workers": 0})
         assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
         commands += result.commands
         lives += result.lives
