@@ -26,4 +26,5 @@ def count_on(trial: Trial, command: list[str], environment: Mapping[str, str] | 
     trial.kill_leader()
     before = len(counts())
     eventually(lambda: len(counts()) >= before + COUNTS, what="counts after the leader has died")
-    assert counts() == sorted(set(counts())), "an acknowledged count was lost"
+    seen = counts()  # Once, because the program goes on counting.
+    assert seen == sorted(set(seen)), "an acknowledged count was lost"
