@@ -301,24 +301,21 @@ class Comparing(NoticeReceiver):
             self._report(node_id, index)
 
     def _report(self, node_id: NodeId, index: Index) -> None:
-        if node_id == self._node.node_id:
-            if self._is_replaced(index):
-                return  # The digest of another node came late.
-            _log.critical(
-                "the data of this node differs from that of the majority after entry %d. This node serves "
-                "no clients until it has copied the data of the leader. The cause is the memory or the disk "
-                "of its host, or a defect of respraft",
-                index,
+        is_own = node_id == self._node.node_id
+        if node_id == NOBODY or (is_own and self._is_replaced(index)):  # Then a digest came late.
+            return
+        name = "this node" if is_own else f"node {node_id}"
+        if self._told[index][node_id] == UNREADABLE:
+            finding = f"{name} cannot read its data for the comparison after entry {index}. Check its disk"
+        else:
+            finding = (
+                f"the data of {name} differs from that of the majority after entry {index}. The cause is the "
+                "memory or the disk of its host, or a defect of respraft"
             )
+        level = logging.CRITICAL if is_own else logging.ERROR
+        _log.log(level, "%s. It serves no clients until it has copied the data of the leader", finding)
+        if is_own:
             self.replace_state()
-        elif node_id != NOBODY:
-            _log.error(
-                "the data of node %d differs from that of the majority after entry %d. It copies the "
-                "data of the leader by itself. The cause is the memory or the disk of its host, or a defect "
-                "of respraft",
-                node_id,
-                index,
-            )
 
     def _give_up_state(self) -> None:
         self._node.driver.wake()

@@ -12,6 +12,7 @@ import pytest
 
 from respraft import build
 from respraft.server.comparing import KEPT, Comparing, Told
+from respraft.server.digests import UNREADABLE
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.test_replaced_state import Standin
 
@@ -104,3 +105,11 @@ def test_differences_are_reported_if_a_node_never_compares(
         comparing.on_notice(2, notice(index, WRONG))
     assert comparing.undecided
     assert "no majority has the same" in caplog.text
+
+
+def test_a_node_whose_disk_fails_is_not_said_to_have_other_data(comparing, caplog):
+    comparing.on_notice(2, notice(7, UNREADABLE))
+    comparing.on_notice(3, notice(7, RIGHT))
+    comparing._computed(7, RIGHT)
+    [line] = caplog.messages
+    assert line.startswith("node 2 cannot read its data for the comparison after entry 7")
