@@ -8,6 +8,7 @@ import tracemalloc
 
 import pytest
 
+from respraft import build
 from respraft.commands import context, execution, long_reads, passing
 from respraft.commands.definition import Kind
 from respraft.commands.limits import BYTES_LEVEL
@@ -22,6 +23,10 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.scripts.interpreter import Limits
 from respraft.storage.state import RocksStateStore
+
+pytestmark = pytest.mark.skipif(
+    build.kind() == "compiled", reason="these tests lower the limits, which mypyc compiles in as constants"
+)
 
 NOON = 1_700_000_000_000
 LIMIT = 1 << 20
