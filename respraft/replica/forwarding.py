@@ -46,6 +46,7 @@ class Forwarding:
         self._send = send
         self._counters = counters
         self._reported: tuple[NodeId, Term] = (NOBODY, 0)  # The last leader that could not read the batches.
+        self._all_told_tick = -1
 
     def deliver(self, session: Index, payloads: list[bytes]) -> None:
         """Append this node's own payloads, or send them to the leader; see `origin.Deliver`."""
@@ -77,6 +78,13 @@ class Forwarding:
             answer = self._leading.append(request.payloads, request.session, request.sender)
             # Clients of that node wait for these entries, or for earlier entries that were sent twice.
             core.expect_commit(request.sender, core.last_index)
+            if self._all_told_tick != core.ticks:
+                # If an entry stops both the leader and its origin, the other nodes may have no quorum to
+                # learn of the commit. Told with the origin, they stop in it too, and their logs name it.
+                # Once a tick costs little, because each tick reports the commit index anyway.
+                self._all_told_tick = core.ticks
+                for peer in core.peers:
+                    core.expect_commit(peer, core.last_index)
         if answer is not None:
             refusal = ForwardRefusal(core.node_id, core.term, request.session, *answer)
             self._send(request.sender, refusal)

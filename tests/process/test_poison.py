@@ -75,17 +75,21 @@ def send(cluster, node_id, *commands, transaction=False, db=0):
             pipeline.execute()
 
 
-def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start):
+@pytest.mark.parametrize("through", ["leader", "follower"])
+def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
     cluster = start(3)
     leader = cluster.leader()
     with cluster.client(leader) as client:
         client.rpush("jobs", "a", "b")
         client.incr("counter")
-    send(cluster, leader, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
-    # If two nodes begin the entry at the same moment, the third one never learns that it is committed.
+    origin = leader if through == "leader" else cluster.others(leader)[0]
+    send(cluster, origin, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
     eventually(lambda: len(cluster.living()) <= 1)
-    stuck = cluster.others(*cluster.living())
-    for node_id in stuck:
+    if cluster.living():  # It may not know of the commit. A supervisor would restart the others.
+        for node_id in cluster.others(*cluster.living()):
+            assert cluster.wait(node_id) == EXIT_STUCK
+            cluster.launch(node_id)
+    for node_id in cluster.nodes:
         assert cluster.wait(node_id) == EXIT_STUCK
         line = last_line(cluster, node_id)
         assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
@@ -94,10 +98,9 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start):
 
     for node_id in cluster.nodes:
         done = skip(cluster, node_id, *arguments, "--yes")
-        if node_id in stuck or "this node needs nothing" not in done.stderr:
-            assert done.returncode == 0, done.stderr
-            assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
-            assert "may have been acknowledged" in done.stdout
+        assert done.returncode == 0, done.stderr
+        assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
+        assert "may have been acknowledged" in done.stdout
     cluster.start()
     for count, node_id in enumerate(cluster.nodes, 2):
         with cluster.client(node_id) as client:
