@@ -7,7 +7,7 @@
 
 directory=$1
 named=$2
-unset PYTHONSAFEPATH  # With it, Python would not find respraft/build.py.
+unset PYTHONSAFEPATH  # With it, Python would not find respraft/version.py.
 
 candidates() {
     if [ "$named" ]; then echo "$named"; return; fi

@@ -24,12 +24,13 @@ Importing respraft is fast, because the names below are imported when they are f
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from respraft.build import VERSION
+from respraft.version import VERSION
 
 if TYPE_CHECKING:
     from respraft.config import ConfigError, RaftConfig, StorageConfig
     from respraft.library.async_node import AsyncNode
     from respraft.library.blocking import Node
+    from respraft.library.commands import command
     from respraft.library.configuration import Configuration, Member
     from respraft.library.errors import (
         Busy,
@@ -51,7 +52,6 @@ if TYPE_CHECKING:
     )
     from respraft.library.inspection import Entry, Status
     from respraft.library.machine import Context, Machine
-    from respraft.library.own_command import command
     from respraft.raft.message import Entry as RaftEntry
     from respraft.raft.message import SnapshotPoint
     from respraft.raft.ready import HardState
@@ -113,7 +113,7 @@ _MODULES: Final = {
     "Status": "library.inspection",
     "Context": "library.machine",
     "Machine": "library.machine",
-    "command": "library.own_command",
+    "command": "library.commands",
     "RaftEntry": "raft.message",
     "SnapshotPoint": "raft.message",
     "HardState": "raft.ready",

@@ -2,7 +2,7 @@
 
 import sys
 
-from respraft.cli import main
+from respraft.cli.main import main
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -1,4 +1,4 @@
-"""The exit codes of the process. The docstring of `cli.py` lists them for users."""
+"""The exit codes of the process. The docstring of `cli/main.py` lists them for users."""
 
 from typing import Final
 

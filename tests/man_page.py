@@ -5,7 +5,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from respraft import build, cli
+from respraft import version
+from respraft.cli import main
 
 _EXIT_CODE: Final = re.compile(r"^    (\d+) +(\S.*)$", re.MULTILINE)
 
@@ -17,12 +18,12 @@ _ENVIRONMENT: Final = {
 
 def man_page() -> str:
     """Return the page in the format of man(7)."""
-    parser = cli.make_parser()
-    assert parser.description and cli.__doc__
+    parser = main.make_parser()
+    assert parser.description and main.__doc__
     [commands] = [each for each in parser._actions if isinstance(each, argparse._SubParsersAction)]
     lines = [
         '.\\" Made from the code by `make generate`.',
-        f'.TH RESPRAFT 1 "" "respraft {build.VERSION}" "User Commands"',
+        f'.TH RESPRAFT 1 "" "respraft {version.VERSION}" "User Commands"',
         ".SH NAME",
         f"respraft \\- {_text(parser.description[0].lower() + parser.description[1:].rstrip('.'))}",
         ".SH SYNOPSIS",
@@ -39,7 +40,7 @@ def man_page() -> str:
     for name, text in _ENVIRONMENT.items():
         lines += _item(f"\\fB{name}\\fR", text)
     lines.append(".SH EXIT STATUS")
-    for code, text in _EXIT_CODE.findall(cli.__doc__):
+    for code, text in _EXIT_CODE.findall(main.__doc__):
         lines += _item(f"\\fB{code}\\fR", text)
     return "\n".join(lines) + "\n"
 

@@ -6,14 +6,7 @@ from types import ModuleType
 from typing import Final
 from unittest.mock import patch
 
-from respraft.keyspace import (
-    counts,
-    hashes,
-    lists,
-    ranks,
-    sets,
-    sorted_sets,
-)
+from respraft.keyspace import hashes, lists, rank_index, ranks, sets, sorted_sets
 
 _LIMITS: Final[tuple[tuple[ModuleType, str, int], ...]] = (
     (hashes, "PACKED_FIELDS_MAX", 2),
@@ -28,9 +21,9 @@ _LIMITS: Final[tuple[tuple[ModuleType, str, int], ...]] = (
     (ranks, "PART_ROWS", 3),
     (ranks, "PART_ROWS_MAX", 4),
     (ranks, "PART_ROWS_MIN", 2),
-    (counts, "PAGE_PARTS", 3),
-    (counts, "PAGE_PARTS_MAX", 4),
-    (counts, "PAGE_PARTS_MIN", 2),
+    (rank_index, "PAGE_PARTS", 3),
+    (rank_index, "PAGE_PARTS_MAX", 4),
+    (rank_index, "PAGE_PARTS_MIN", 2),
 )
 
 

@@ -6,5 +6,5 @@
     verify.py     restores a backup into a scratch directory, and checks every row
     commands.py   `respraft backup`, `restore` and `verify`
 
-The node that makes backups by itself uses `archive.py`, too (`server/backups.py`).
+The node that makes backups by itself uses `archive.py`, too (`server/cluster/backup_schedule.py`).
 """

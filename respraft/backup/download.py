@@ -1,4 +1,4 @@
-"""Get a snapshot of the state from a node that serves clients (`server/downloads.py`)."""
+"""Get a snapshot of the state from a node that serves clients (`server/cluster/backup_source.py`)."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from typing import Any, Final
 from zlib import crc32
 
-from respraft import build
+from respraft import version
 from respraft.backup.archive import CHUNK_BYTES, FORMAT, Manifest
-from respraft.backup.speed import Speed
-from respraft.connection import Connection, Server, ServerError, ServerFailed, ServerRefused
+from respraft.backup.throttle import Speed
+from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
 from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_files import ArrivingState
 
@@ -71,7 +71,7 @@ def opened(
         reply = _fields(connection.demand("RAFT.BACKUP", "FILES"))
         manifest = Manifest(
             format=FORMAT,
-            version=build.VERSION,
+            version=version.VERSION,
             cluster_id=status["cluster_id"].decode(),
             node_id=status["node_id"],
             taken=taken,

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from respraft.backup.archive import Backup, BadBackup
-from respraft.backup.refound import Founder, founder, note_others, refound
+from respraft.backup.new_cluster import Founder, founder, note_others, refound
 from respraft.config import Config, ConfigError
 from respraft.keyspace import first_release
-from respraft.node.bring_up import check_format
+from respraft.node.startup import check_format
 from respraft.replica.applier import META_LEVEL
-from respraft.replica.features import UnsupportedLevel, decode_level
-from respraft.replica.machine import META_PREFIX
+from respraft.replica.feature_level import UnsupportedLevel, decode_level
+from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import DataDirectory, make_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.log import open_log

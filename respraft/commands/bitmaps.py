@@ -5,9 +5,10 @@ from functools import reduce
 from operator import and_, or_, xor
 from typing import Final, NamedTuple
 
-from respraft.commands.charges import COUNTED_BITS_PER_ELEMENT, spend_more
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.engine.context import Context
+from respraft.engine.costs import COUNTED_BITS_PER_ELEMENT, spend_more
+from respraft.engine.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -17,9 +18,8 @@ from respraft.commands.definition import (
     KeyRange,
     command,
 )
-from respraft.commands.effects import GENERIC_EVENT, STRING_EVENT
-from respraft.commands.numbers import parse_int64
-from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.engine.effects import GENERIC_EVENT, STRING_EVENT
+from respraft.engine.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error
 
 _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}

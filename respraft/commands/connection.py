@@ -4,8 +4,8 @@ A node without a leader answers them, like local commands. They do not concern t
 also run between the reads and writes of a pipeline, which need not be interrupted for them.
 """
 
-from respraft.commands.context import Context
-from respraft.commands.definition import FAST, LOADING, STALE, Kind, command
+from respraft.engine.context import Context
+from respraft.engine.definition import FAST, LOADING, STALE, Kind, command
 from respraft.resp.errors import wrong_arity
 from respraft.resp.replies import PONG, Reply
 

@@ -4,15 +4,15 @@ A deadline is a time in Unix ms. A relative time is added to the command's time,
 time. So every node computes the same deadline. A key has expired when the time has reached its deadline.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from respraft.commands.context import Context
-from respraft.commands.definition import FAST, FIRST, READONLY, WRITE, command
-from respraft.commands.effects import GENERIC_EVENT
-from respraft.commands.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.context import Context
+from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.effects import GENERIC_EVENT
+from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.record import NO_DEADLINE
-from respraft.resp.errors import ReplyError, invalid_expire_time, quoted
+from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 
 NO_KEY: Final = -2
 """Reply of TTL and similar commands if the key does not exist."""
@@ -182,3 +182,52 @@ def holds(conditions: frozenset[bytes], current: int, wanted: int) -> bool:
     if b"GT" in conditions and (not has_deadline or wanted <= current):
         return False
     return not (b"LT" in conditions and has_deadline and wanted >= current)
+
+
+# The options of SET and GETEX: words such as NX, and a time at which the key expires.
+
+
+class Options(NamedTuple):
+    """The options of one command."""
+
+    words: set[bytes]
+    """Upper-case."""
+    unit: TimeUnit | None
+    """Of the time; None if no time is given."""
+    amount: bytes
+    """The time itself, as the client sent it."""
+
+    def deadline(self, now_ms: int, command: str) -> int:
+        """Return the deadline that the time means. Raise ReplyError if Redis refuses the time."""
+        assert self.unit is not None, "the caller has looked"
+        return deadline_of_option(now_ms, self.amount, self.unit, command)
+
+
+def parse_options(args: Args, start: int, words: Collection[bytes]) -> Options:
+    """Parse the options from position `start` on. Options may repeat; the last time counts.
+
+    Args:
+        args: The words of the command.
+        start: Position of the first option.
+        words: The options that the command has besides EX, PX, EXAT and PXAT.
+
+    Raises:
+        ReplyError: There is an unknown option, or two options that exclude each other.
+    """
+    given: set[bytes] = set()
+    unit: TimeUnit | None = None
+    amount = b""
+    position = start
+    while position < len(args):
+        option = args[position].upper()
+        position += 1
+        if option in words:
+            given.add(option)
+        elif unit in (None, TIME_UNITS.get(option)) and option in TIME_UNITS and position < len(args):
+            unit, amount = TIME_UNITS[option], args[position]
+            position += 1
+        else:
+            raise syntax_error()
+    if given >= {b"NX", b"XX"} or (unit is not None and given & {b"KEEPTTL", b"PERSIST"}):
+        raise syntax_error()
+    return Options(given, unit, amount)

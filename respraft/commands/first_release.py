@@ -18,11 +18,11 @@ from fractions import Fraction
 from functools import partial
 from typing import Final, NamedTuple
 
-from respraft.commands.arguments import parse_database
-from respraft.commands.definition import Args
-from respraft.commands.effects import PLACE_BITS
-from respraft.commands.expiry import TIME_UNITS, deadline_of_option, holds, parse_conditions
-from respraft.commands.numbers import (
+from respraft.commands.expiry import TIME_UNITS, deadline_of_option, holds, parse_conditions, parse_options
+from respraft.engine.arguments import parse_database
+from respraft.engine.definition import Args
+from respraft.engine.effects import PLACE_BITS
+from respraft.engine.numbers import (
     INT64_MAX,
     INT64_MIN,
     add_long_doubles,
@@ -30,7 +30,6 @@ from respraft.commands.numbers import (
     parse_int64,
     parse_long_double,
 )
-from respraft.commands.set_options import parse_options
 from respraft.keyspace import strings
 from respraft.keyspace.first_release import string_record
 from respraft.keyspace.keyspace import Keyspace

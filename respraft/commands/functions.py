@@ -3,7 +3,7 @@
     library name       the code, and its functions
     "@" function name  the library that has it, and the flags
 
-They lie beside the scripts (`keyspace/texts.py`).
+They lie beside the scripts (`keyspace/system_tables.py`).
 """
 
 from collections.abc import Iterator, Mapping
@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import msgspec
 
-from respraft.commands.charges import spend_on_code
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.engine.context import Context
+from respraft.engine.costs import spend_on_code
+from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
     DENY_OOM,
@@ -31,19 +31,19 @@ from respraft.commands.definition import (
     command,
     counted,
 )
-from respraft.commands.glob import compile_glob
-from respraft.commands.help import help_reply
-from respraft.commands.numbers import parse_int64
-from respraft.commands.scripting import Scripting, Writes, number_of_keys
-from respraft.keyspace.texts import Texts
+from respraft.engine.documentation import help_reply
+from respraft.engine.glob import compile_glob
+from respraft.engine.numbers import parse_int64
+from respraft.engine.scripting import Scripting, Writes, number_of_keys
+from respraft.keyspace.system_tables import Texts
+from respraft.lua.functions import Library, call, library_name, not_loadable
+from respraft.lua.functions import load as load_library
+from respraft.lua.interpreter import NeedsSeed, too_much_work
+from respraft.lua.shebang import script_flags
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.primitives import BadValue, Reader, encode_string
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, SimpleString
-from respraft.scripts.functions import Library, call, library_name, not_loadable
-from respraft.scripts.functions import load as load_library
-from respraft.scripts.interpreter import NeedsSeed, too_much_work
-from respraft.scripts.shebang import script_flags
 
 FUNCTIONS_MAX: Final = 10_000
 """Libraries and functions together."""

@@ -1,19 +1,18 @@
 """Hashes: HSET, HGET, HDEL and the rest of the family.
 
-`field_expiry.py` has the commands that give fields a deadline.
+`hash_expiry.py` has the commands that give fields a deadline.
 """
 
 from fractions import Fraction
 from operator import itemgetter
 from typing import Final
 
-from respraft.commands.charges import FLOAT_ELEMENTS, PACKED_PER_ELEMENT, spend_on_draws
-from respraft.commands.context import Context
-from respraft.commands.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
-from respraft.commands.drawing import draw
-from respraft.commands.effects import HASH_EVENT
-from respraft.commands.long_reads import read_all
-from respraft.commands.numbers import (
+from respraft.commands.keys import scan_elements
+from respraft.engine.context import Context
+from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT, spend_on_draws
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.effects import HASH_EVENT
+from respraft.engine.numbers import (
     INT64_MAX,
     INT64_MIN,
     add_long_doubles,
@@ -22,7 +21,8 @@ from respraft.commands.numbers import (
     parse_int64_within,
     parse_long_double,
 )
-from respraft.commands.scan import scan_elements
+from respraft.engine.sampling import draw
+from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.hashes import Hash
 from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
 from respraft.resp.replies import OK, FlatMap, Pairs, SimpleString
@@ -204,7 +204,7 @@ def _read_all(ctx: Context, args: Args) -> list[bytes]:
 
 
 def _drawn(ctx: Context, found: Hash, count: int) -> list[tuple[bytes, bytes]]:
-    """Draw fields with their values; see `drawing.py` for the count."""
+    """Draw fields with their values; see `engine/sampling.py` for the count."""
     size = found.places
     if not size:
         return []

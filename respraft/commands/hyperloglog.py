@@ -18,9 +18,10 @@ from functools import cache, lru_cache
 from itertools import accumulate
 from typing import Final
 
-from respraft.commands.charges import SPARSE_BYTES_PER_ELEMENT, spend_more
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.engine.context import Context
+from respraft.engine.costs import SPARSE_BYTES_PER_ELEMENT, spend_more
+from respraft.engine.definition import (
     ADMIN,
     ALL,
     DENY_OOM,
@@ -33,8 +34,7 @@ from respraft.commands.definition import (
     Kind,
     command,
 )
-from respraft.commands.effects import STRING_EVENT
-from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.engine.effects import STRING_EVENT
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, Reply, SimpleString
 

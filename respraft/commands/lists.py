@@ -2,14 +2,17 @@
 
 from typing import Final
 
-from respraft.commands.arguments import (
+from respraft.commands.lists_compiled import pop_first, push, take
+from respraft.engine.arguments import (
     parse_from,
     parse_pop_count,
     parse_pop_options,
     slice_of,
 )
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.engine.blocking import parse_timeout, waits_for
+from respraft.engine.budget import BYTES_LEVEL
+from respraft.engine.context import Context
+from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,
     DENY_OOM,
@@ -23,12 +26,9 @@ from respraft.commands.definition import (
     command,
     counted,
 )
-from respraft.commands.effects import LIST_EVENT
-from respraft.commands.limits import BYTES_LEVEL
-from respraft.commands.list_ends import pop_first, push, take
-from respraft.commands.long_reads import read_all
-from respraft.commands.numbers import parse_int64
-from respraft.commands.waits import parse_timeout, waits_for
+from respraft.engine.effects import LIST_EVENT
+from respraft.engine.numbers import parse_int64
+from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.lists import List
 from respraft.keyspace.record import LIST
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity

@@ -3,10 +3,11 @@ MOVE, SWAPDB."""
 
 from typing import Final
 
-from respraft.commands.arguments import parse_database
-from respraft.commands.charges import RESTORED_ELEMENTS
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.stream_dump import create_stream, read_stream
+from respraft.engine.arguments import parse_database
+from respraft.engine.context import Context
+from respraft.engine.costs import RESTORED_ELEMENTS
+from respraft.engine.definition import (
     ASKING,
     DENY_OOM,
     FAST,
@@ -20,15 +21,15 @@ from respraft.commands.definition import (
     Kind,
     command,
 )
-from respraft.commands.effects import (
+from respraft.engine.documentation import help_reply
+from respraft.engine.effects import (
     DATABASE_CHANGED,
     GENERIC_EVENT,
 )
-from respraft.commands.help import help_reply
-from respraft.commands.numbers import parse_int32, parse_int64
-from respraft.commands.stream_dump import create_stream, read_stream
+from respraft.engine.numbers import parse_int32, parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.lists import List
+from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.record import (
     DATABASES,
     HASH,
@@ -41,7 +42,6 @@ from respraft.keyspace.record import (
     Record,
 )
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
-from respraft.keyspace.scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.strings import length_of

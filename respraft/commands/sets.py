@@ -4,10 +4,11 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
-from respraft.commands.arguments import parse_from, parse_pop_count
-from respraft.commands.charges import PACKED_PER_ELEMENT, spend_on_draws, spend_on_pops
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.keys import scan_elements
+from respraft.engine.arguments import parse_from, parse_pop_count
+from respraft.engine.context import Context
+from respraft.engine.costs import PACKED_PER_ELEMENT, spend_on_draws, spend_on_pops
+from respraft.engine.definition import (
     ALL,
     DENY_OOM,
     FAST,
@@ -19,11 +20,10 @@ from respraft.commands.definition import (
     command,
     counted,
 )
-from respraft.commands.drawing import draw
-from respraft.commands.effects import GENERIC_EVENT, SET_EVENT
-from respraft.commands.long_reads import read_all
-from respraft.commands.numbers import INT64_MAX, parse_int64_within
-from respraft.commands.scan import scan_elements
+from respraft.engine.effects import GENERIC_EVENT, SET_EVENT
+from respraft.engine.numbers import INT64_MAX, parse_int64_within
+from respraft.engine.sampling import draw
+from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.sets import Set
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import SetReply
@@ -260,7 +260,7 @@ def _store(ctx: Context, key: bytes, members: list[bytes], event: str) -> int:
 
 
 def _drawn(ctx: Context, found: Set, count: int) -> list[bytes]:
-    """Draw members; see `drawing.py` for the count."""
+    """Draw members; see `engine/sampling.py` for the count."""
     size = len(found)
     spend_on_draws(ctx, found, count, size)
     return draw(ctx.random, size, count, found.members_at) if size and count else []

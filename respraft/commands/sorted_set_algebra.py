@@ -9,13 +9,13 @@ import math
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
-from respraft.commands.arguments import parse_from
-from respraft.commands.context import Context
-from respraft.commands.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, command, counted
-from respraft.commands.numbers import parse_double, parse_int64
 from respraft.commands.sorted_sets import members, store
+from respraft.engine.arguments import parse_from
+from respraft.engine.context import Context
+from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, command, counted
+from respraft.engine.numbers import parse_double, parse_int64
+from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.record import SET
-from respraft.keyspace.scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error

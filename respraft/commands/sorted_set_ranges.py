@@ -9,15 +9,15 @@ from itertools import islice, takewhile
 from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
-from respraft.commands.arguments import slice_of
-from respraft.commands.charges import spend_more, spend_on_elements, spend_on_ranks
-from respraft.commands.context import Context
-from respraft.commands.definition import DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
-from respraft.commands.effects import SORTED_SET_EVENT
-from respraft.commands.long_reads import SLICE_ELEMENTS, read_all
-from respraft.commands.numbers import parse_int64, parse_limit
 from respraft.commands.sorted_sets import store
-from respraft.keyspace.scores import SCORE_BYTES, encode_score, members_of, pairs_of
+from respraft.engine.arguments import slice_of
+from respraft.engine.context import Context
+from respraft.engine.costs import spend_more, spend_on_elements, spend_on_ranks
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
+from respraft.engine.effects import SORTED_SET_EVENT
+from respraft.engine.numbers import parse_int64, parse_limit
+from respraft.engine.sliced_reads import SLICE_ELEMENTS, read_all
+from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score, members_of, pairs_of
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Pairs

@@ -8,10 +8,12 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from respraft.commands.arguments import parse_pop_count, parse_pop_options
-from respraft.commands.charges import spend_on_draws, spend_on_pops, spend_on_ranks
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.keys import scan_elements
+from respraft.engine.arguments import parse_pop_count, parse_pop_options
+from respraft.engine.blocking import parse_timeout, waits_for
+from respraft.engine.context import Context
+from respraft.engine.costs import spend_on_draws, spend_on_pops, spend_on_ranks
+from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,
     DENY_OOM,
@@ -24,13 +26,11 @@ from respraft.commands.definition import (
     command,
     counted,
 )
-from respraft.commands.drawing import draw
-from respraft.commands.effects import GENERIC_EVENT, SORTED_SET_EVENT
-from respraft.commands.numbers import INT64_MAX, parse_double, parse_int64_within
-from respraft.commands.scan import scan_elements
-from respraft.commands.waits import parse_timeout, waits_for
+from respraft.engine.effects import GENERIC_EVENT, SORTED_SET_EVENT
+from respraft.engine.numbers import INT64_MAX, parse_double, parse_int64_within
+from respraft.engine.sampling import draw
+from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
 from respraft.keyspace.record import SORTED_SET
-from respraft.keyspace.scores import SCORE_BYTES, decode_score, members_of, pairs_of
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs

@@ -1,7 +1,7 @@
 """Streams for DUMP and RESTORE: a stream with its groups as one value, and back."""
 
-from respraft.commands.charges import STREAM_ELEMENTS, spend_more
-from respraft.commands.context import Context
+from respraft.engine.context import Context
+from respraft.engine.costs import STREAM_ELEMENTS, spend_more
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream
 from respraft.rdb.streams import GroupValue, Pending, StreamNode, StreamValue

@@ -2,9 +2,12 @@
 
 from typing import Any, Final, NamedTuple
 
-from respraft.commands.charges import PENDING_ELEMENTS, spend_more, spend_on_nodes
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
+from respraft.commands.stream_reads import active_consumer
+from respraft.commands.streams import entry_reply, find_stream
+from respraft.engine.context import Context
+from respraft.engine.costs import PENDING_ELEMENTS, spend_more, spend_on_nodes
+from respraft.engine.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -17,12 +20,9 @@ from respraft.commands.definition import (
     Kind,
     command,
 )
-from respraft.commands.effects import STREAM_EVENT
-from respraft.commands.help import help_reply
-from respraft.commands.numbers import INT64_MAX, parse_int64
-from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
-from respraft.commands.stream_reads import active_consumer
-from respraft.commands.streams import entry_reply, find_stream
+from respraft.engine.documentation import help_reply
+from respraft.engine.effects import STREAM_EVENT
+from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.stream_groups import Consumer, Group, Pending
 from respraft.keyspace.streams import LOWEST_ID, UNKNOWN_COUNT, Stream
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand

@@ -3,14 +3,14 @@
 from itertools import islice
 from typing import Any, Final
 
-from respraft.commands.charges import spend_more
-from respraft.commands.context import Context
-from respraft.commands.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
-from respraft.commands.help import help_reply
-from respraft.commands.numbers import parse_int64
 from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
+from respraft.engine.context import Context
+from respraft.engine.costs import spend_more
+from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
+from respraft.engine.documentation import help_reply
+from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import UNKNOWN_COUNT, Stream
 from respraft.resp.errors import no_such_key, wrong_subcommand

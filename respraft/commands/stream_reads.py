@@ -4,14 +4,14 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from respraft.commands.charges import GROUP_ELEMENTS, PENDING_ELEMENTS, spend_more, spend_on_nodes
-from respraft.commands.context import Context
-from respraft.commands.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
-from respraft.commands.effects import STREAM_EVENT
-from respraft.commands.numbers import INT64_MAX, parse_int64
 from respraft.commands.stream_ids import format_id, next_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
-from respraft.commands.waits import Waits
+from respraft.engine.blocking import Waits
+from respraft.engine.context import Context
+from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, spend_more, spend_on_nodes
+from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
+from respraft.engine.effects import STREAM_EVENT
+from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.stream_groups import Consumer, Group
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream

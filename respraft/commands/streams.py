@@ -8,11 +8,6 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from respraft.commands.charges import spend_more, spend_on_nodes
-from respraft.commands.context import Context
-from respraft.commands.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
-from respraft.commands.effects import STREAM_EVENT
-from respraft.commands.numbers import parse_int64
 from respraft.commands.stream_ids import (
     MILLISECONDS_BYTES,
     format_id,
@@ -22,6 +17,11 @@ from respraft.commands.stream_ids import (
     parse_id,
     parse_start,
 )
+from respraft.engine.context import Context
+from respraft.engine.costs import spend_more, spend_on_nodes
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.effects import STREAM_EVENT
+from respraft.engine.numbers import parse_int64
 from respraft.keyspace.streams import LOWEST_ID, Stream
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString

@@ -1,15 +1,25 @@
 """The string commands.
 
-A command checks offsets, numbers and lengths before it writes anything or allocates much memory. `numbers.py`
-reads and prints numbers as Redis does.
+A command checks offsets, numbers and lengths before it writes anything or allocates much memory.
+`engine/numbers.py` reads and prints numbers as Redis does.
 """
 
 from fractions import Fraction
 from typing import Final
 
-from respraft.commands.charges import CHANGE_ELEMENTS, FLOAT_ELEMENTS
-from respraft.commands.context import Context
-from respraft.commands.definition import (
+from respraft.commands.expiry import TIME_UNITS, deadline_of_option, expire_at, parse_options, remove_deadline
+from respraft.commands.strings_compiled import (
+    get_many,
+    incr_many,
+    increment,
+    psetex_many,
+    set_many,
+    setex_many,
+)
+from respraft.engine.budget import REVISIONS_LEVEL
+from respraft.engine.context import Context
+from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS
+from respraft.engine.definition import (
     ALL,
     DENY_OOM,
     EVERY_OTHER,
@@ -21,18 +31,14 @@ from respraft.commands.definition import (
     Args,
     command,
 )
-from respraft.commands.effects import EXPIRED_EVENT, GENERIC_EVENT, STRING_EVENT
-from respraft.commands.expiry import TIME_UNITS, deadline_of_option, expire_at, remove_deadline
-from respraft.commands.limits import REVISIONS_LEVEL
-from respraft.commands.numbers import (
+from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, STRING_EVENT
+from respraft.engine.numbers import (
     INT64_MIN,
     add_long_doubles,
     format_long_double,
     parse_int64,
     parse_long_double,
 )
-from respraft.commands.set_options import parse_options
-from respraft.commands.string_batches import get_many, incr_many, increment, psetex_many, set_many, setex_many
 from respraft.keyspace.record import NO_DEADLINE
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity, wrong_type
 from respraft.resp.replies import OK, Reply, SimpleString

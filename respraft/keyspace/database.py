@@ -14,7 +14,6 @@ from itertools import islice
 from typing import Final
 
 from respraft.keyspace.budget import Budget
-from respraft.keyspace.changes import StoreWrite
 from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
@@ -52,6 +51,7 @@ from respraft.keyspace.record import (
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally
 from respraft.keyspace.settings import Settings
+from respraft.keyspace.write_buffer import StoreWrite
 from respraft.storage.state_interface import StateStore
 
 PREFETCH_KEYS: Final = 256

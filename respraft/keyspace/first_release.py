@@ -11,7 +11,7 @@ the old rows of `v` and `x` behind, and miscount the keys. So the conversion tru
 each head its value, and makes the expiry index and the counts fit the records.
 
 **When.** `KEY_OF_CONVERSION` in the state says that the conversion is due. A node sets it at its start if no
-other node can be running on the old rows (`node/bring_up.py`). Otherwise all nodes set it at the log entry
+other node can be running on the old rows (`node/startup.py`). Otherwise all nodes set it at the log entry
 that raises the feature level to `CONVERSION_LEVEL`. Until then they treat the rows as 0.2.0 does.
 
 **Equal rows.** Nodes that convert at their start do so at different log entries. So the number of a value's

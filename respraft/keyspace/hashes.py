@@ -1,7 +1,7 @@
 """Hashes: fields with values. Each field may have a deadline.
 
-A small hash is packed into the record of its key (`packed.py`). The fields of a large one have rows
-(`elements.py`), and their deadlines too (`field_deadlines.py`).
+A small hash is packed into the record of its key (`packed_pairs.py`). The fields of a large one have rows
+(`member_rows.py`), and their deadlines too (`hash_expiry.py`).
 
     record    flags (1) [| times (16)] | packed fields. If there are times, each value begins with its
     deadline (8). record    flags (1) [| times (16)] | head of the elements [| head of the deadlines]
@@ -17,11 +17,11 @@ import struct
 from collections.abc import Iterable
 from typing import ClassVar, Final
 
-from respraft.keyspace import packed
+from respraft.keyspace import packed_pairs
 from respraft.keyspace.database import Database
-from respraft.keyspace.elements import HEAD_BYTES, Elements
-from respraft.keyspace.field_deadlines import FieldDeadlines
-from respraft.keyspace.packed import ABSENT, EMPTY, PAIR_BYTES
+from respraft.keyspace.hash_expiry import FieldDeadlines
+from respraft.keyspace.member_rows import HEAD_BYTES, Elements
+from respraft.keyspace.packed_pairs import ABSENT, EMPTY, PAIR_BYTES
 from respraft.keyspace.record import (
     ELEMENTS,
     HASH,
@@ -151,10 +151,10 @@ class Hash:
         """Return the value of a field; None if it is not there."""
         if self.collection:
             return None if self._is_hidden(field) else self._elements.get(field)
-        at = packed.find(self._packed, field)
+        at = packed_pairs.find(self._packed, field)
         if at == ABSENT:
             return None
-        value = packed.value_at(self._packed, at)
+        value = packed_pairs.value_at(self._packed, at)
         return value if self.first_deadline == NEVER else value[_DEADLINE_BYTES:]
 
     def get_many(self, fields: list[bytes]) -> list[bytes | None]:
@@ -198,11 +198,11 @@ class Hash:
             self._set_row_deadline(placed(field), NO_DEADLINE)
             self._shrink()
             return True
-        at = packed.find(self._packed, field)
+        at = packed_pairs.find(self._packed, field)
         if at == ABSENT:
             return False
         if self.first_deadline == NEVER:
-            self._packed = packed.remove(self._packed, at)
+            self._packed = packed_pairs.remove(self._packed, at)
         else:
             fields, deadlines = dict(self.items()), self._packed_deadlines()
             del fields[field]
@@ -223,7 +223,7 @@ class Hash:
         """Return the first field, its value, the second field, its value, and so on."""
         if self.collection:
             return [word for item in self.items() for word in item]
-        words = packed.words(self._packed)
+        words = packed_pairs.words(self._packed)
         if self.first_deadline != NEVER:
             words[1::2] = [value[_DEADLINE_BYTES:] for value in words[1::2]]
         return words
@@ -262,8 +262,8 @@ class Hash:
             return NO_DEADLINE
         if self.collection:
             return self._deadlines.get(placed(field))
-        at = packed.find(self._packed, field)
-        return int.from_bytes(packed.value_at(self._packed, at)[:_DEADLINE_BYTES], "big")
+        at = packed_pairs.find(self._packed, field)
+        return int.from_bytes(packed_pairs.value_at(self._packed, at)[:_DEADLINE_BYTES], "big")
 
     def set_deadline(self, field: bytes, deadline: int) -> None:
         """Give a field that is there a deadline; NO_DEADLINE takes it away."""
@@ -274,8 +274,8 @@ class Hash:
         if before == deadline:
             return
         if deadline and self.first_deadline != NEVER:  # Each value has room for a deadline.
-            at = packed.find(self._packed, field)
-            self._packed = packed.replace_start(self._packed, at, _long(deadline))
+            at = packed_pairs.find(self._packed, field)
+            self._packed = packed_pairs.replace_start(self._packed, at, _long(deadline))
             if deadline < self.first_deadline:
                 self.first_deadline = deadline
             elif before == self.first_deadline:
@@ -318,13 +318,13 @@ class Hash:
 
     def _put_packed(self, field: bytes, value: bytes, *, keep_deadline: bool) -> bool:
         old = self._packed
-        at = packed.find(old, field)
+        at = packed_pairs.find(old, field)
         fits = len(old) + PAIR_BYTES + len(field) + len(value) <= PACKED_BYTES_MAX
         if self.first_deadline == NEVER and fits and (at != ABSENT or old[0] < PACKED_FIELDS_MAX):
             if at == ABSENT:
-                self._packed = packed.append(old, field, value)
+                self._packed = packed_pairs.append(old, field, value)
             else:
-                self._packed = packed.replace(old, at, value)
+                self._packed = packed_pairs.replace(old, at, value)
         else:
             fields, deadlines = dict(self.items()), self._packed_deadlines()
             fields[field] = value
@@ -337,7 +337,7 @@ class Hash:
         """Return the fields that have a deadline."""
         if self.first_deadline == NEVER:
             return {}
-        words = packed.words(self._packed)
+        words = packed_pairs.words(self._packed)
         deadlines = {
             field: int.from_bytes(value[:_DEADLINE_BYTES], "big")
             for field, value in zip(words[::2], words[1::2], strict=True)
@@ -354,7 +354,7 @@ class Hash:
             pairs = list(fields.items())
             if deadlines:
                 pairs = [(field, _long(deadlines.get(field, NO_DEADLINE)) + value) for field, value in pairs]
-            self._packed = packed.pack(pairs)
+            self._packed = packed_pairs.pack(pairs)
             return
         self.collection = self._database.create()
         self._open_rows(b"", b"")

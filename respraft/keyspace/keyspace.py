@@ -16,10 +16,9 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from respraft.keyspace.budget import PINNED_BYTES_MAX, Budget
-from respraft.keyspace.changes import Changes, StoreWrite
 from respraft.keyspace.database import Database
-from respraft.keyspace.executed import Executed
 from respraft.keyspace.hashes import remove_expired_fields
+from respraft.keyspace.once_replies import Executed
 from respraft.keyspace.record import (
     DATABASES,
     ELEMENTS,
@@ -35,10 +34,11 @@ from respraft.keyspace.record import (
 )
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally, end_of
-from respraft.keyspace.scripts import Scripts
+from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
-from respraft.keyspace.texts import Texts
-from respraft.storage.pieces import Block, Step, let_go
+from respraft.keyspace.system_tables import Texts
+from respraft.keyspace.write_buffer import Changes, StoreWrite
+from respraft.storage.state_batches import Block, Step, let_go
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20

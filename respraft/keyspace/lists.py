@@ -1,8 +1,8 @@
 """Lists: elements in the order in which they were pushed.
 
-A small one is packed into the record of its key (`chunks.py`). A large one lies in chunks, as in Redis's
-quicklist. Each chunk has a number and a row. `counts.py` keeps the order of the chunks, and how many elements
-each of them has, so that an index is found without reading the elements before it.
+A small one is packed into the record of its key (`list_chunks.py`). A large one lies in chunks, as in Redis's
+quicklist. Each chunk has a number and a row. `rank_index.py` keeps the order of the chunks, and how many
+elements each of them has, so that an index is found without reading the elements before it.
 
     rows      number of the chunk (8) -> elements
     orders    order of the chunks
@@ -18,11 +18,11 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import ClassVar, Final
 
-from respraft.keyspace import chunks
+from respraft.keyspace import list_chunks
 from respraft.keyspace.budget import LARGE_ROW_BYTES
-from respraft.keyspace.chunks import LENGTH_BYTES
-from respraft.keyspace.counts import Counts, Place
 from respraft.keyspace.database import Database
+from respraft.keyspace.list_chunks import LENGTH_BYTES
+from respraft.keyspace.rank_index import Counts, Place
 from respraft.keyspace.record import LIST
 
 CHUNK_ELEMENTS_MAX: Final = 128
@@ -96,16 +96,16 @@ class List:
         if self.collection:
             self._push_rows(elements, front=front)
             return
-        added = chunks.pack(elements[::-1] if front else elements)
+        added = list_chunks.pack(elements[::-1] if front else elements)
         value = self.value
         size = self._size + len(elements)
         if size <= CHUNK_ELEMENTS_MAX and len(value) + len(added) <= CHUNK_BYTES_MAX:
             self._size = size
             self.value = bytes((size,)) + (added + value[1:] if front else value[1:] + added)
         elif front:
-            self.fill(elements[::-1] + chunks.unpack(value, 1))
+            self.fill(elements[::-1] + list_chunks.unpack(value, 1))
         else:
-            self.fill(chunks.unpack(value, 1) + elements)
+            self.fill(list_chunks.unpack(value, 1) + elements)
 
     def pop(self, count: int, *, front: bool = False) -> list[bytes]:
         """Remove up to `count` elements from the end, the last one first, or from the front. Return them."""
@@ -122,9 +122,9 @@ class List:
     def get(self, index: int) -> bytes:
         """Return the element at an index, which must be there. No index here is negative."""
         if not self.collection:
-            return chunks.unpack(self.value, 1)[index]
+            return list_chunks.unpack(self.value, 1)[index]
         page, part, rest = self._counts.find_at(index)
-        return chunks.unpack(self._chunk(self._counts.name((page, part))))[rest]
+        return list_chunks.unpack(self._chunk(self._counts.name((page, part))))[rest]
 
     def set(self, index: int, element: bytes) -> None:
         """Replace the element at an index, which must be there."""
@@ -142,7 +142,7 @@ class List:
         if start >= stop:
             return ()
         if not self.collection:
-            return chunks.unpack(self.value, 1)[start:stop]
+            return list_chunks.unpack(self.value, 1)[start:stop]
         return self._elements_of_chunks(start, stop)
 
     def _elements_of_chunks(self, start: int, stop: int) -> Iterator[bytes]:
@@ -151,7 +151,7 @@ class List:
         for _, name, count in self._counts.walk((page, part)):
             chunk = self._chunk(name)
             self._database.budget.hold(len(chunk))
-            yield from chunks.unpack(chunk)[skipped : skipped + left]
+            yield from list_chunks.unpack(chunk)[skipped : skipped + left]
             left -= count - skipped
             if left <= 0:
                 return
@@ -179,7 +179,7 @@ class List:
         many."""
         if not self.collection:
             found = list(islice(self.find(element, reverse=reverse), count))
-            elements = chunks.unpack(self.value, 1)
+            elements = list_chunks.unpack(self.value, 1)
             for index in sorted(found, reverse=True):
                 del elements[index]
             self.fill(elements)
@@ -195,7 +195,7 @@ class List:
         if not reverse:
             affected.reverse()  # The last place first: removing a chunk moves those behind it.
         for place, name, found in affected:
-            elements = chunks.unpack(self._chunk(name))
+            elements = list_chunks.unpack(self._chunk(name))
             for index in sorted(found, reverse=True):
                 del elements[index]
             self._size -= len(found)
@@ -234,7 +234,7 @@ class List:
         self._bytes = sum(map(len, elements))
         if _fits(elements):
             self.collection = 0
-            self.value = bytes((self._size,)) + chunks.pack(elements)
+            self.value = bytes((self._size,)) + list_chunks.pack(elements)
             return
         self.collection = self._database.create()
         self._next = 0
@@ -258,7 +258,7 @@ class List:
         """Store a new chunk; return its name."""
         name = _number(self._next)
         self._next += 1
-        self._rows.put(name, chunks.pack(elements), new=True)
+        self._rows.put(name, list_chunks.pack(elements), new=True)
         return name
 
     def _push_rows(self, elements: list[bytes], *, front: bool) -> None:
@@ -269,7 +269,7 @@ class List:
         groups = _groups(elements, counts.count(place), len(chunk))
         group = next(groups)
         if group:
-            added = chunks.pack(group[::-1] if front else group)
+            added = list_chunks.pack(group[::-1] if front else group)
             self._rows.put(name, added + chunk if front else chunk + added)
             counts.change(place, len(group))
         for group in groups:
@@ -297,8 +297,8 @@ class List:
             name = counts.name(place)
             size, chunk = counts.count(place), self._chunk(name)
         count = min(count, size)
-        cut = chunks.offset(chunk, count if front else size - count)
-        popped = chunks.unpack(chunk[:cut]) if front else chunks.unpack(chunk, cut)[::-1]
+        cut = list_chunks.offset(chunk, count if front else size - count)
+        popped = list_chunks.unpack(chunk[:cut]) if front else list_chunks.unpack(chunk, cut)[::-1]
         rest = chunk[cut:] if front else chunk[:cut]
         self._size -= count
         if counts is None:
@@ -317,7 +317,7 @@ class List:
     def _splice(self, index: int, removed: int, added: list[bytes]) -> None:
         """Replace the elements from an index on."""
         if not self.collection:
-            elements = chunks.unpack(self.value, 1)
+            elements = list_chunks.unpack(self.value, 1)
             elements[index : index + removed] = added
             self.fill(elements)
         elif index == self._size:
@@ -325,7 +325,7 @@ class List:
         else:
             page, part, start = self._counts.find_at(index)
             name = self._counts.name((page, part))
-            elements = chunks.unpack(self._chunk(name))
+            elements = list_chunks.unpack(self._chunk(name))
             old = elements[start : start + removed]
             elements[start : start + removed] = added
             self._size += len(added) - removed
@@ -341,14 +341,14 @@ class List:
                 self._rows.delete(name)
                 counts.remove(place)
         elif _fits(elements) or len(elements) == 1:
-            self._rows.put(name, chunks.pack(elements))
+            self._rows.put(name, list_chunks.pack(elements))
             if difference:
                 counts.change(place, difference)
             if len(elements) < CHUNK_ELEMENTS_MIN:
                 self._join(place, name, elements)
         else:
             first, *others = _halves(elements)
-            self._rows.put(name, chunks.pack(first))
+            self._rows.put(name, list_chunks.pack(first))
             counts.change(place, len(first) - len(elements) + difference)
             for group in others:
                 page, part = place
@@ -364,7 +364,7 @@ class List:
         if len(elements) + added > CHUNK_ELEMENTS_MAX * 3 // 4:
             return
         other = counts.name(following)
-        chunk, behind = chunks.pack(elements), self._chunk(other)
+        chunk, behind = list_chunks.pack(elements), self._chunk(other)
         if len(chunk) + len(behind) <= CHUNK_BYTES_MAX * 3 // 4:
             self._rows.put(name, chunk + behind)
             self._rows.delete(other)
@@ -381,7 +381,7 @@ class List:
         for place, name, count in chunk_list:
             chunk = self._chunk(name) if self.collection else self.value[1:]
             self._database.budget.touch(len(chunk))
-            found = chunks.find(chunk, element) if len(element) < len(chunk) else []
+            found = list_chunks.find(chunk, element) if len(element) < len(chunk) else []
             yield place, name, count, found[::-1] if reverse else found
 
     def _shrink(self) -> None:

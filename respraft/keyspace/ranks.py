@@ -1,7 +1,7 @@
 """Ranks: how many rows of a map lie before a key, and which key lies at a position.
 
 Sparse counts answer both: the rows are divided into parts of 64 to 128 in the order of their keys, and
-`counts.py` keeps how many rows each part has. So a rank takes a few additions and a walk inside one part.
+`rank_index.py` keeps how many rows each part has. So a rank takes a few additions and a walk inside one part.
 
 The counts depend on nothing but the changes of the map, in their order. So they are the same on every node.
 
@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from respraft.keyspace.counts import Counts, Place
+from respraft.keyspace.rank_index import Counts, Place
 from respraft.keyspace.rows import Rows
 
 PART_ROWS: Final = 96

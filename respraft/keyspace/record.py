@@ -35,13 +35,13 @@ DATABASES: Final = 16
 """SELECT 0 to 15, as Redis has by default."""
 
 EXECUTED_REQUESTS: Final = DATABASES
-"""Number of a database that clients cannot select (`executed.py`)."""
+"""Number of a database that clients cannot select (`once_replies.py`)."""
 
 SCRIPTS: Final = DATABASES + 1
 LIBRARIES: Final = DATABASES + 2
 USERS: Final = DATABASES + 3
 SHORTAGES: Final = DATABASES + 4
-"""Numbers of other such databases (`texts.py`)."""
+"""Numbers of other such databases (`system_tables.py`)."""
 
 STRING: Final = 1
 HASH: Final = 2

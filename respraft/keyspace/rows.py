@@ -24,8 +24,8 @@ from itertools import islice, repeat
 from typing import Final, Protocol, TypeAlias
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, Budget
-from respraft.keyspace.changes import UNKNOWN, Changes, StoreWrite, changed_keys, newest
 from respraft.keyspace.record import placed, without_place
+from respraft.keyspace.write_buffer import UNKNOWN, Changes, StoreWrite, changed_keys, newest
 from respraft.storage.state_interface import StateStore
 
 ROW_OVERHEAD_BYTES: Final = 200

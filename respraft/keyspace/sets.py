@@ -1,7 +1,7 @@
 """Sets: members without order.
 
-A small set is packed into the record of its key: as `integers.py` if all members are integers, else as
-`packed.py`. The members of a large set have rows (`elements.py`).
+A small set is packed into the record of its key: as `intset.py` if all members are integers, else as
+`packed_pairs.py`. The members of a large set have rows (`member_rows.py`).
 
     record    flags (1) | packed members
     record    flags (1) | head of the elements
@@ -12,11 +12,11 @@ The flags say in which form Redis would keep the set (`settings.py`).
 from collections.abc import Iterable
 from typing import ClassVar, Final
 
-from respraft.keyspace import integers, packed
+from respraft.keyspace import intset, packed_pairs
 from respraft.keyspace.database import Database
-from respraft.keyspace.elements import Elements
-from respraft.keyspace.integers import INTEGER_BYTES
-from respraft.keyspace.packed import ABSENT, PAIR_BYTES
+from respraft.keyspace.intset import INTEGER_BYTES
+from respraft.keyspace.member_rows import Elements
+from respraft.keyspace.packed_pairs import ABSENT, PAIR_BYTES
 from respraft.keyspace.record import SET
 
 PACKED_MEMBERS_MAX: Final = 128
@@ -108,10 +108,10 @@ class Set:
         old = self._packed
         if self._flags == _INTSET:
             return self._add_to_intset(member)
-        if packed.find(old, member) != ABSENT:
+        if packed_pairs.find(old, member) != ABSENT:
             return False
         if old[0] < PACKED_MEMBERS_MAX and len(old) + PAIR_BYTES + len(member) <= PACKED_BYTES_MAX:
-            self._packed = packed.append(old, member, b"")
+            self._packed = packed_pairs.append(old, member, b"")
         else:
             self._fill([*self.members(), member])
         return True
@@ -140,7 +140,7 @@ class Set:
         at = self._find(member)
         if at == ABSENT:
             return False
-        remove = integers.remove if self._flags == _INTSET else packed.remove
+        remove = intset.remove if self._flags == _INTSET else packed_pairs.remove
         self._packed = remove(self._packed, at)
         return True
 
@@ -158,7 +158,7 @@ class Set:
         """Return all members. The set must not change meanwhile."""
         if self.collection:
             return self._elements.names()
-        return integers.decode(self._packed) if self._flags == _INTSET else packed.names(self._packed)
+        return intset.decode(self._packed) if self._flags == _INTSET else packed_pairs.names(self._packed)
 
     def members_at(self, positions: list[int]) -> list[bytes]:
         """Return the members at some positions, which are in ascending order and may repeat."""
@@ -186,28 +186,28 @@ class Set:
     def _find(self, member: bytes) -> int:
         """Return where a member lies in the packed ones, or ABSENT."""
         if self._flags != _INTSET:
-            return packed.find(self._packed, member)
-        integer = integers.encode(member)
-        return integers.find(self._packed, integer) if integer else ABSENT
+            return packed_pairs.find(self._packed, member)
+        integer = intset.encode(member)
+        return intset.find(self._packed, integer) if integer else ABSENT
 
     def _may_be_intset(self, members: list[bytes], count: int) -> bool:
         """Tell whether an intset stays one with these new members. It has `count` members then."""
         few = count <= self._database.settings.set_max_intset_entries
-        return few and all(map(integers.encode, members))
+        return few and all(map(intset.encode, members))
 
     def _add_to_intset(self, member: bytes) -> bool:
         """Do what `add` does for packed integers."""
         old = self._packed
-        integer = integers.encode(member)
-        if integer and integers.find(old, integer) != ABSENT:
+        integer = intset.encode(member)
+        if integer and intset.find(old, integer) != ABSENT:
             return False
         count = len(old) // INTEGER_BYTES + 1
         if not integer or count > self._database.settings.set_max_intset_entries:
             self._flags = _HASHTABLE
         elif count <= PACKED_INTEGERS_MAX:
-            self._packed = integers.insert(old, integer)
+            self._packed = intset.insert(old, integer)
             return True
-        self._fill([*integers.decode(old), member])
+        self._fill([*intset.decode(old), member])
         return True
 
     def _fill(self, members: list[bytes]) -> None:
@@ -215,12 +215,12 @@ class Set:
         self.collection = 0
         if self._flags == _INTSET:
             if len(members) <= PACKED_INTEGERS_MAX:
-                self._packed = b"".join(sorted(map(integers.encode, members)))
+                self._packed = b"".join(sorted(map(intset.encode, members)))
                 return
         elif len(members) <= PACKED_MEMBERS_MAX:
             size = sum(map(len, members)) + PAIR_BYTES * len(members)
             if size < PACKED_BYTES_MAX:
-                self._packed = packed.pack([(member, b"") for member in members])
+                self._packed = packed_pairs.pack([(member, b"") for member in members])
                 return
         self.collection = self._database.create()
         self._elements = Elements(self._database, self.collection)

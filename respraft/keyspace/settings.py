@@ -45,7 +45,8 @@ class Settings:
     list_max_listpack_size: int
     """Of a node of a list. Positive: elements; -1 to -5: 4, 8, 16, 32 or 64 KiB."""
     notify_keyspace_events: int
-    """Bits for the letters (`server/key_events.py`). 0: each node uses its configuration file."""
+    """Bits for the letters (`server/pubsub/keyspace_notifications.py`). 0: each node uses its configuration
+    file."""
     set_max_intset_entries: int
     stream_node_max_bytes: int
     """0: no limit."""

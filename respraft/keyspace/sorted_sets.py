@@ -1,7 +1,7 @@
 """Sorted sets: members in the order of their scores.
 
-A small one is packed into the record of its key (`scores.py`). A large one has two rows for each member, and
-the record describes it:
+A small one is packed into the record of its key (`packed_scores.py`). A large one has two rows for each
+member, and the record describes it:
 
     rows      place | member -> score         finds the score of a member orders    score | member
     the members in order orders    0, 0 | ...                      sparse counts over these (`ranks.py`). No
@@ -21,8 +21,9 @@ from itertools import islice
 from operator import itemgetter
 from typing import ClassVar, Final
 
-from respraft.keyspace import scores
+from respraft.keyspace import packed_scores as scores
 from respraft.keyspace.database import Database
+from respraft.keyspace.packed_scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks
 from respraft.keyspace.record import (
     PLACE_BYTES,
@@ -33,7 +34,6 @@ from respraft.keyspace.record import (
     place_start,
     placed,
 )
-from respraft.keyspace.scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
 
 PACKED_MEMBERS_MAX: Final = 128
 """A sorted set with more members has rows."""

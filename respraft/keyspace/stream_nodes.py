@@ -17,7 +17,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from respraft.keyspace import integers
+from respraft.keyspace import intset
 from respraft.keyspace.settings import Settings
 
 SIZE_MAX: Final = 64 << 10
@@ -323,7 +323,7 @@ def _words_size(words: list[bytes]) -> int:
     """Return what words take in a listpack, which stores the digits of an integer as a number."""
     total = 0
     for word in words:
-        if integers.encode(word):
+        if intset.encode(word):
             total += _integer_size(int(word))
         else:
             size = len(word)

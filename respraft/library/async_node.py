@@ -17,7 +17,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
-from respraft.commands.table import CommandTable
+from respraft.engine.table import CommandTable
+from respraft.library.adapter import NO_NAME, UserMachine, pieces_of
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed
 from respraft.library.configuration import Configuration, Member
@@ -31,15 +32,14 @@ from respraft.library.errors import (
 )
 from respraft.library.inspection import Entry, Status, entry_of, status_of
 from respraft.library.machine import Machine
-from respraft.library.user_machine import NO_NAME, UserMachine, pieces_of
 from respraft.node.node import ConsensusNode
-from respraft.preflight import exposures
+from respraft.node.preflight import exposures
 from respraft.raft import ready as raft
 from respraft.raft.configuration import Member as RaftMember
 from respraft.raft.message import NOBODY, Index, NodeId
-from respraft.replica.admin import ChangeDone
-from respraft.replica.changes import SetMembers
-from respraft.server.local import EVERY_SERVER
+from respraft.replica.conf_change import SetMembers
+from respraft.replica.reconfiguration import ChangeDone
+from respraft.server.commands.table import EVERY_SERVER
 from respraft.server.server import Server
 from respraft.storage.interface import LogStore
 

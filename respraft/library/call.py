@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any, Final
 
+from respraft.library.adapter import UserMachine
 from respraft.library.errors import (
     Busy,
     ChangeRefused,
@@ -22,7 +23,6 @@ from respraft.library.errors import (
     ReadTimeout,
     ReplyLost,
 )
-from respraft.library.user_machine import UserMachine
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY
 from respraft.replica.answer import Answer, Refusal

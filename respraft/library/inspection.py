@@ -3,9 +3,9 @@
 from dataclasses import dataclass
 from typing import Any
 
+from respraft.library.adapter import NO_NAME
 from respraft.library.configuration import Member
 from respraft.library.errors import NoSuchEntry
-from respraft.library.user_machine import NO_NAME
 from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Index, NodeId, Term

@@ -19,9 +19,9 @@ nodes have the same state only if the machine follows these rules:
 
 If a command raises an exception, it changes nothing, on any node. Raise `CommandError` before you change
 anything: that costs nothing. After any other exception the node restores the state from a snapshot
-(`user_machine.py`). A MemoryError stops the node, because it may occur on this node only.
+(`adapter.py`). A MemoryError stops the node, because it may occur on this node only.
 
-`own_command.py` turns methods into commands for Redis clients.
+`commands.py` turns methods into commands for Redis clients.
 """
 
 import copy
@@ -30,8 +30,8 @@ from collections.abc import Iterable
 from typing import Any, ClassVar, Final, Self
 
 from respraft.library.attributes import encode_state, restore_state, take_defaults
+from respraft.library.commands import DECLARED, OwnCommand
 from respraft.library.errors import CommandError
-from respraft.library.own_command import DECLARED, OwnCommand
 
 PIECE_BYTES: Final = 1 << 20
 """Size of the pieces that the default `snapshot` yields."""

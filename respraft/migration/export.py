@@ -13,14 +13,15 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from respraft import build
-from respraft.commands.context import Context
+from respraft import version
 from respraft.commands.functions import library_codes
 from respraft.commands.objects import encode_value
 from respraft.commands.stream_dump import describe_stream
+from respraft.engine.context import Context
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
+from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score
 from respraft.keyspace.record import (
     DATABASES,
     HASH,
@@ -34,7 +35,6 @@ from respraft.keyspace.record import (
     Record,
     without_place,
 )
-from respraft.keyspace.scores import SCORE_BYTES, decode_score
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.streams import Stream
@@ -84,7 +84,7 @@ def export(
     ctx = Context(keyspace, random.Random())
     ctx.now_ms = ctx.log_time_ms = time_ms
     writer.field(b"redis-ver", b"7.0.0")
-    writer.field(b"respraft-ver", build.VERSION.encode())
+    writer.field(b"respraft-ver", version.VERSION.encode())
     writer.field(b"ctime", b"%d" % (time_ms // 1000))
     for code in library_codes(keyspace.libraries):
         writer.library(code)

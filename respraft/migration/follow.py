@@ -16,10 +16,10 @@ from typing import Any, Final
 
 import hiredis
 
-from respraft.connection import Connection, Server, packed
 from respraft.keyspace.record import DATABASES
-from respraft.migration.replica import Replica
+from respraft.migration.psync import Replica
 from respraft.migration.target import Target
+from respraft.net.client import Connection, Server, packed
 
 READ_BYTES: Final = 256 << 10
 LOOK_S: Final = 0.2

@@ -7,8 +7,8 @@ cost no time.
 from collections import Counter, deque
 from typing import Final
 
-from respraft.connection import Connection, ServerError, ServerFailed, packed
 from respraft.migration.commands import Command
+from respraft.net.client import Connection, ServerError, ServerFailed, packed
 
 BATCH_BYTES: Final = 256 << 10
 BATCH_COMMANDS: Final = 1000

@@ -45,9 +45,9 @@ from respraft.raft.ready import LogWrite
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.gathering import HOLD_MS
-from respraft.replica.machine import Effect
+from respraft.replica.group_commit import HOLD_MS
 from respraft.replica.replica import Replica
+from respraft.replica.state_machine import Effect
 from respraft.replica.status import Outgoing, ReplicaMessage
 
 TICKS_PER_CALL_MAX: Final = 5

@@ -7,7 +7,7 @@ import sys
 from typing import Final, NoReturn
 
 from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STORAGE_FAILED, EXIT_WRONG
-from respraft.replica.features import UnsupportedLevel
+from respraft.replica.feature_level import UnsupportedLevel
 from respraft.storage.interface import StorageFailed
 
 _log: Final = logging.getLogger("respraft.server")

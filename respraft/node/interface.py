@@ -9,7 +9,7 @@ from typing import Protocol
 
 from respraft.raft.message import Index, InstallSnapshot, NodeId
 from respraft.raft.ready import LogWrite
-from respraft.replica.machine import Effect
+from respraft.replica.state_machine import Effect
 from respraft.replica.status import ReplicaMessage
 
 

@@ -24,14 +24,16 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Generic, NoReturn, TypeVar
 
 from respraft.config import SECRETS_MAX, Config
-from respraft.node.announcer import Announcer
-from respraft.node.answering import NodeClient, give
-from respraft.node.bring_up import bring_up, check_format
+from respraft.config.secrets import SecretFile
+from respraft.net.tls import Certificates
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
 from respraft.node.interface import EffectReceiver, NoticeReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
-from respraft.node.states import StateThread
+from respraft.node.replies import NodeClient, give
+from respraft.node.snapshots import StateThread
+from respraft.node.startup import bring_up, check_format
+from respraft.node.status_log import Announcer
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.interface import Identity as PeerSelf
 from respraft.peer.interface import Introduction, Objection
@@ -40,13 +42,12 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.changes import Action
+from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.formation import PeerIdentity
-from respraft.replica.machine import Effect, Machine
+from respraft.replica.conf_change import Action
 from respraft.replica.message import Notice
+from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage
-from respraft.secret_file import SecretFile
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
@@ -56,7 +57,6 @@ from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
-from respraft.tls import Certificates
 
 WATCH_S: Final = 0.2
 """How often metrics are collected and changes are logged."""

@@ -19,12 +19,12 @@ from collections.abc import Callable
 from itertools import product
 from typing import Final, Generic
 
+from respraft.net.limited_log import LimitedLog
+from respraft.net.tls import Outgoing
 from respraft.peer.handshake import Refusal, objection_of
 from respraft.peer.interface import Introduction, M, Receiver
-from respraft.peer.limited_log import LimitedLog
 from respraft.peer.link import SendingLink
 from respraft.raft.message import NodeId
-from respraft.tls import Outgoing
 
 _PAUSE_MS_MIN: Final = 20
 _STABLE_S: Final = 1.0

@@ -7,11 +7,11 @@ import asyncio
 from typing import Self
 
 from respraft.config import PeerConfig
+from respraft.net.tls import Outgoing
 from respraft.peer.codec import PeerProtocolError
 from respraft.peer.dialer import connect_to_any
 from respraft.peer.handshake import Handshake
 from respraft.peer.link import Link
-from respraft.tls import Outgoing
 
 
 class NodeNotFound(Exception):

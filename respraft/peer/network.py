@@ -30,6 +30,8 @@ from functools import partial
 from typing import Any, Final, Generic, cast
 
 from respraft.config import PeerConfig
+from respraft.net.limited_log import LimitedLog
+from respraft.net.tls import Certificates, Outgoing, TlsPort, open_port
 from respraft.peer.codec import Codec
 from respraft.peer.dialer import Backoff, Dialer
 from respraft.peer.handshake import (
@@ -43,12 +45,10 @@ from respraft.peer.handshake import (
 )
 from respraft.peer.identify import identify
 from respraft.peer.interface import Gatekeeper, Identity, Introduction, M, PeerStatus, Receiver
-from respraft.peer.limited_log import LimitedLog
 from respraft.peer.link import ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import NodeId
-from respraft.tls import Certificates, Outgoing, TlsPort, open_port
 
 STRANGERS_MAX: Final = 64
 """Most accepted connections that are in their handshake at a time. Each uses a few KiB for some seconds."""

@@ -18,11 +18,12 @@ from functools import partial
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 from respraft.config import PeerConfig
+from respraft.net.limited_log import LimitedLog
+from respraft.net.tls import Outgoing
 from respraft.peer.codec import PeerProtocolError
 from respraft.peer.dialer import connect_to_any
 from respraft.peer.handshake import Handshake
 from respraft.peer.interface import Introduction, Objection
-from respraft.peer.limited_log import LimitedLog
 from respraft.peer.link import Link
 from respraft.peer.snapshot_link import LinkLost, SnapshotLink
 from respraft.peer.snapshot_transfer import (
@@ -34,7 +35,6 @@ from respraft.peer.snapshot_transfer import (
     SnapshotSender,
 )
 from respraft.raft.message import NodeId
-from respraft.tls import Outgoing
 
 SILENCE_S: Final = 30.0
 """The connection is closed if the other node sends nothing for this long. Even a slow disk answers sooner."""

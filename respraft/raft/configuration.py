@@ -1,6 +1,6 @@
 """The members of the cluster and their votes, as of one log entry.
 
-A configuration is the payload of a log entry. This module holds only that data. `electorate.py` says which
+A configuration is the payload of a log entry. This module holds only that data. `quorum.py` says which
 configuration counts, and what a majority of its voters is. `membership.py` changes the configuration.
 
 Learners are members without a vote. They receive the log, and no majority needs them. While `old_voters` is

@@ -42,9 +42,9 @@ from msgspec.structs import replace
 from respraft.config import ConfigError, parse_address
 from respraft.raft import transfer
 from respraft.raft.configuration import ChangeId, Configuration, Member
-from respraft.raft.electorate import Electorate
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Index, NodeId
 from respraft.raft.progress import Progress
+from respraft.raft.quorum import Electorate
 from respraft.raft.ready import TransferRefused
 from respraft.raft.state import RaftState
 

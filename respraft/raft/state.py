@@ -27,7 +27,6 @@ from typing import Final
 from respraft.config import TICK_MS, RaftConfig
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
-from respraft.raft.electorate import ConfigurationHistory, Electorate
 from respraft.raft.lease import Lease
 from respraft.raft.log import RaftLog
 from respraft.raft.message import (
@@ -43,6 +42,7 @@ from respraft.raft.message import (
     Term,
 )
 from respraft.raft.progress import Progress
+from respraft.raft.quorum import ConfigurationHistory, Electorate
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, LogWrite, Role
 

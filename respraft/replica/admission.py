@@ -16,8 +16,8 @@ nothing else would limit how many unwritten entries the leader holds in memory.
 from collections.abc import Callable, Iterable, Sequence
 
 from respraft.raft.configuration import Configuration
-from respraft.raft.electorate import ConfigurationHistory
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, Index, NodeId
+from respraft.raft.quorum import ConfigurationHistory
 from respraft.replica.payload import KIND_BATCH, KIND_OPEN, parse_header, read_header
 from respraft.replica.session import SessionTable
 

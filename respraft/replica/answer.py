@@ -7,7 +7,7 @@ import msgspec
 
 from respraft.raft.message import Index
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.machine import Command, Reply
+from respraft.replica.state_machine import Command, Reply
 
 
 class Refusal(enum.Enum):

@@ -9,15 +9,11 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
-from respraft.build import VERSION
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
-from respraft.replica.features import FEATURE_LEVEL, check_level, decode_level
+from respraft.replica.feature_level import FEATURE_LEVEL, check_level, decode_level
 from respraft.replica.fingerprints import FINGERPRINT_LEVEL, Fingerprints
-from respraft.replica.lives import has_start_counter
-from respraft.replica.machine import AttachedRead, Command, Effect, Machine, Reply
-from respraft.replica.origin import Origin
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
     KIND_BATCH,
@@ -26,8 +22,12 @@ from respraft.replica.payload import (
     parse_commands,
     parse_header,
 )
+from respraft.replica.proposer import Origin
+from respraft.replica.rollback_check import has_start_counter
 from respraft.replica.session import SessionTable
+from respraft.replica.state_machine import AttachedRead, Command, Effect, Machine, Reply
 from respraft.replica.status import ReplicaCounters, Samples
+from respraft.version import VERSION
 
 DECODED_MAX: Final = 64
 """Decoded batches that a leader keeps until they are applied. Usually there is one of each other node."""

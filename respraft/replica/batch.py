@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from respraft.raft.message import Index
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.machine import AttachedRead, Command, Reply
 from respraft.replica.payload import EMPTY, Body
+from respraft.replica.state_machine import AttachedRead, Command, Reply
 
 
 class Batch:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
-from respraft.replica.machine import Command, DatabaseCommand, Reply
+from respraft.replica.state_machine import Command, DatabaseCommand, Reply
 
 Client: TypeAlias = Any
 """Receives the replies. The replica only compares clients, and returns them with the replies."""
@@ -13,7 +13,7 @@ class CommandGroup:
     """The commands that a client has in flight.
 
     The server or the library creates the group. The same object goes through the node to the replica, and
-    stays there, in a batch (`batch.py`) or behind a read barrier (`barrier.py`), until it is answered.
+    stays there, in a batch (`batch.py`) or behind a read barrier (`read_barrier.py`), until it is answered.
 
     A client has one group in flight at a time.
     """

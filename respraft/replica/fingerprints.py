@@ -1,8 +1,8 @@
 """The fingerprint of a state: a running checksum of what applying the log has produced.
 
 Nodes that apply the same entries to the same state have the same fingerprint after each entry. Once a write
-has another result on one node, the fingerprints of that node differ from then on. `server/divergence.py`
-compares them.
+has another result on one node, the fingerprints of that node differ from then on.
+`server/cluster/fingerprint_check.py` compares them.
 
 A *series* of fingerprints begins at the entry that raises the feature level to `FINGERPRINT_LEVEL`, and again
 at each entry after which the nodes compare all their rows. The newest fingerprint is a part of the state, so

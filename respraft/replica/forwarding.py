@@ -2,7 +2,7 @@
 
 If this node leads, its own payloads go to its own log. Otherwise they are sent to the leader. If the leader
 does not append a payload, it answers with the sequence that it expects, and the origin sends its batches
-again from there (`admission.py`, `origin.py`).
+again from there (`admission.py`, `proposer.py`).
 """
 
 import logging
@@ -11,9 +11,9 @@ from typing import Final
 
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
-from respraft.replica.leading import Leading
+from respraft.replica.leader import Leading
 from respraft.replica.message import ForwardRefusal, ForwardRequest
-from respraft.replica.origin import Origin
+from respraft.replica.proposer import Origin
 from respraft.replica.status import ReplicaCounters, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")

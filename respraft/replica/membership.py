@@ -4,7 +4,7 @@ A node is in one of these states:
 
     waiting ──INIT─────────────────────────────────────────────> member ──> removed
         └────JOIN──> joining ──(its log says that it was added)─────^
-    listed ──(all listed members are connected: formation.py)───────^
+    listed ──(all listed members are connected: bootstrap.py)───────^
 
 * **Waiting**: the log has no configuration, and `cluster.members` is empty. The node serves no clients.
 * **Joining**: the node has an id, and has asked a member to add it. It connects to the members that it was
@@ -16,7 +16,7 @@ The node connects to the members of the newest configuration in its log, and of 
 newest may still be replaced. If a peer knows a newer configuration, the node uses the address that the peer
 has given.
 
-Changes of the membership are in `admin.py`. This module sends and receives their messages.
+Changes of the membership are in `reconfiguration.py`. This module sends and receives their messages.
 """
 
 import logging
@@ -38,12 +38,12 @@ from respraft.raft.message import (
 )
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
-from respraft.replica.admin import Asker, Executor
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.changes import Action
+from respraft.replica.bootstrap import Formation, Objection, PeerIdentity, check_peer
 from respraft.replica.command_group import Client
-from respraft.replica.formation import Formation, Objection, PeerIdentity, check_peer
+from respraft.replica.conf_change import Action
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
+from respraft.replica.reconfiguration import Asker, Executor
 from respraft.replica.status import Identity, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")
@@ -331,7 +331,7 @@ class Membership:
 
         Args:
             client: Gets one `Answer` with a `ChangeDone` or a refusal.
-            action: See `changes.py`.
+            action: See `conf_change.py`.
             now_ms: Monotonic.
             timeout_ms: After this time, the client is told that the outcome is unknown.
 

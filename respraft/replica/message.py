@@ -3,7 +3,7 @@
 import msgspec
 
 from respraft.raft.message import Count, Index, NodeId, Term
-from respraft.replica.changes import Action
+from respraft.replica.conf_change import Action
 
 
 class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):

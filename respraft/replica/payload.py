@@ -27,8 +27,8 @@ from typing import Final
 import lz4.block
 import msgspec
 
-from respraft.columns import Columns, columns_of
-from respraft.replica.machine import Command
+from respraft.replica.columns import Columns, columns_of
+from respraft.replica.state_machine import Command
 
 KIND_BATCH: Final = 1
 KIND_OPEN: Final = 2
@@ -113,7 +113,7 @@ def open_payload(node_id: int, nonce: int) -> bytes:
 
 
 def level_payload(level: int) -> bytes:
-    """Return the payload that raises the feature level of the cluster (`features.py`)."""
+    """Return the payload that raises the feature level of the cluster (`feature_level.py`)."""
     return _HEADER.pack(KIND_LEVEL, level, 0)
 
 

@@ -34,14 +34,11 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Ready
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
-from respraft.replica.barrier import ReadBarrier
+from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.features import LevelRaiser
-from respraft.replica.formation import OLDER_RELEASE, Objection, PeerIdentity
+from respraft.replica.feature_level import LevelRaiser
 from respraft.replica.forwarding import Forwarding
-from respraft.replica.leading import Leading
-from respraft.replica.lives import lives_in
-from respraft.replica.machine import Effect, Machine
+from respraft.replica.leader import Leading
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
@@ -51,9 +48,12 @@ from respraft.replica.message import (
     Notice,
     TransferRequest,
 )
-from respraft.replica.origin import Origin
-from respraft.replica.reading import Reading
+from respraft.replica.proposer import Origin
+from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.reads import Reading
+from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
+from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import (
     Identity,
     Outcome,
@@ -194,7 +194,8 @@ class Replica:
         return self._reading.follows_since(since_ms)
 
     def allows(self, level: int) -> bool:
-        """Return whether commands and formats of this feature level may enter the log now (`features.py`)."""
+        """Return whether commands and formats of this feature level may enter the log now
+        (`feature_level.py`)."""
         return level <= self._applier.level
 
     @property
@@ -314,7 +315,7 @@ class Replica:
         return objection
 
     def newest_life(self, node_id: NodeId) -> int:
-        """Return the newest known nonce of a node; 0: unknown. See `lives.py`."""
+        """Return the newest known nonce of a node; 0: unknown. See `rollback_check.py`."""
         session = self._applier.sessions.of(node_id)
         return max(session.nonce if session is not None else 0, self._lives_in_log.get(node_id, 0))
 

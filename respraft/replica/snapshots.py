@@ -19,8 +19,8 @@ from respraft.raft.message import Entry, Index, InstallSnapshot, NodeId, Snapsho
 from respraft.raft.node import RaftNode
 from respraft.replica.applier import Applier
 from respraft.replica.compaction import Compaction
-from respraft.replica.machine import Machine
 from respraft.replica.payload import COMPARE_PAYLOAD
+from respraft.replica.state_machine import Machine
 from respraft.replica.status import ReplicaCounters
 
 _log: Final = logging.getLogger("respraft.replica")

@@ -8,8 +8,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, Message, NodeId, SnapshotPoint, Term
 from respraft.raft.ready import LogWrite, RaftStatus
 from respraft.replica.answer import Answer
-from respraft.replica.features import FEATURE_LEVEL
-from respraft.replica.machine import Effect
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
@@ -18,6 +17,7 @@ from respraft.replica.message import (
     Notice,
     TransferRequest,
 )
+from respraft.replica.state_machine import Effect
 
 ReplicaMessage = (
     Message | ForwardRequest | ForwardRefusal | AdminRequest | AdminResponse | TransferRequest | Notice
@@ -31,7 +31,7 @@ class Identity(msgspec.Struct, frozen=True):
     node_id: NodeId
     incarnation: int  # Of the data directory.
     start_counter: int  # Of the process in that directory.
-    nonce: int  # Identifies this process's session (`lives.py`).
+    nonce: int  # Identifies this process's session (`rollback_check.py`).
     level: int = FEATURE_LEVEL  # The feature level that this process supports.
 
 
@@ -50,7 +50,7 @@ class Outcome(msgspec.Struct):
     effects: Sequence[Effect]  # Of these entries. Deliver them after `answers`.
     effects_missed: bool  # A snapshot has replaced the state, so effects of some entries are unknown.
     again: bool  # Take another turn soon, even without new input.
-    holding: bool  # Commands wait for more commands (`gathering.py`). Take another turn within HOLD_MS.
+    holding: bool  # Commands wait for more commands (`group_commit.py`). Take another turn within HOLD_MS.
     flush: Callable[[], None] | None = None  # Call this on another thread, then `Snapshots.flushed`.
     snapshots: list[NodeId] = []  # Send each of them a snapshot, then call `Snapshots.ended`.
     peers: dict[NodeId, str] | None = None  # Connect to exactly these nodes from now on; None: no change.

@@ -1,9 +1,9 @@
 """The Redis server of a node. It connects the clients, the node and the LOCAL commands.
 
-    clients.py    the commands of one client
+    server/connections/connection.py    the commands of one client
     node/         the replica, which executes the other commands
     local/        the LOCAL commands
-    status.py     what RAFT.STATUS, INFO and the health checks show
+    server/stats/status.py     what RAFT.STATUS, INFO and the health checks show
 
 `Server` implements two interfaces: `client_socket.Owner` for the clients, and `ServerView` for the LOCAL
 commands.
@@ -17,53 +17,53 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from respraft.commands.definition import Definition
-from respraft.commands.effects import PLACE_BITS
-from respraft.commands.limits import REVISIONS_LEVEL
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.meter import Usage
-from respraft.commands.scripting import ScriptUsage
-from respraft.commands.stocks import Stocks
-from respraft.commands.table import CommandTable
 from respraft.config import Config
-from respraft.node.answering import give
+from respraft.engine.budget import REVISIONS_LEVEL
+from respraft.engine.command_stats import Usage
+from respraft.engine.definition import Definition
+from respraft.engine.effects import PLACE_BITS
+from respraft.engine.ready_keys import Stocks
+from respraft.engine.scripting import ScriptUsage
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.engine.table import CommandTable
+from respraft.net.listener import Listener, open_port
 from respraft.node.node import ConsensusNode
+from respraft.node.replies import give
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.machine import Command
+from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import OK, Reply
-from respraft.server import status
-from respraft.server.clients import ClientConnection
-from respraft.server.cluster import Cluster, transfer_leadership
-from respraft.server.comparing import Comparing
-from respraft.server.connections import Connections
-from respraft.server.copies import Copies, certain_copies
-from respraft.server.deferred import Deferred
-from respraft.server.divergence import Divergence
-from respraft.server.downloads import Downloads
-from respraft.server.effects import EffectQueue
-from respraft.server.event_log import EventLog
-from respraft.server.everywhere import Everywhere, Part
-from respraft.server.history import SETTING, History
-from respraft.server.interests import Interests
-from respraft.server.key_events import KeyEvents, present_setting
-from respraft.server.leader_news import LeaderNews
-from respraft.server.listening import Listener, open_port
-from respraft.server.local import execute
-from respraft.server.local.client_list import describe, run_for_others
-from respraft.server.local.status import Counters, DatabaseSize, NodeStatus, SnapshotStatus
-from respraft.server.local.view import Ask, ClientView, LocalReply
-from respraft.server.memory import resident_bytes
-from respraft.server.monitors import Monitors
-from respraft.server.notices import Notices
-from respraft.server.refusals import refusal_error
-from respraft.server.subscriptions import Subscriptions
-from respraft.server.tracking import TrackingTable
-from respraft.server.transaction import Watch
-from respraft.server.waiting import WaitingRoom
-from respraft.server.watching import AbsentKeys
+from respraft.server.clients.blocking import WaitingRoom
+from respraft.server.clients.multi import Watch
+from respraft.server.clients.tracking import TrackingTable
+from respraft.server.clients.watch import AbsentKeys
+from respraft.server.cluster.backup_source import Downloads
+from respraft.server.cluster.commit_hints import Interests
+from respraft.server.cluster.consistency_check import Comparing
+from respraft.server.cluster.fanout import Everywhere, Part
+from respraft.server.cluster.fingerprint_check import Divergence
+from respraft.server.cluster.members import Cluster, transfer_leadership
+from respraft.server.cluster.wait_replicas import Copies, certain_copies
+from respraft.server.commands.client import describe, run_for_others
+from respraft.server.commands.sentinel import LeaderNews
+from respraft.server.commands.table import execute
+from respraft.server.commands.views import Ask, ClientView, LocalReply
+from respraft.server.connections.connection import ClientConnection
+from respraft.server.connections.registry import Connections
+from respraft.server.pubsub.change_feed import SETTING, History
+from respraft.server.pubsub.keyspace_notifications import KeyEvents, present_setting
+from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.runtime.bus import Notices
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.refusals import refusal_error
+from respraft.server.stats import status
+from respraft.server.stats.events import EventLog
+from respraft.server.stats.memory import resident_bytes
+from respraft.server.stats.monitor import Monitors
+from respraft.server.stats.status import Counters, DatabaseSize, NodeStatus, SnapshotStatus
 
 SUBSCRIBERS: Final = b"s"
 POSITIONS: Final = b"p"

@@ -2,11 +2,11 @@
 
     DIR/              created with mode 0700
         lock          locked with flock while the node runs; its content has no meaning
-        log.mark      number of the last acknowledged write to the log (`mark.py`)
+        log.mark      number of the last acknowledged write to the log (`log_mark.py`)
         raft/         the Raft log (`log.py`)
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
-        activity      the log entry and the command that the node executes (`activity.py`)
+        activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         skipped-N.txt the commands of a log entry that `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
         set-aside-T/  data that `respraft repair` moved aside at that time

@@ -3,7 +3,7 @@
 A write is one atomic batch of records (`log_record.py`). It consists of these steps, in this order:
 
 1. RocksDB writes and syncs its write-ahead log.
-2. The mark (`mark.py`) notes that this write is durable.
+2. The mark (`log_mark.py`) notes that this write is durable.
 3. The fields that readers use change. Then `append` returns, and the node may tell others of the write.
 
 Removed entries are deleted as a range in such a batch. A compaction frees their disk space later.
@@ -38,9 +38,9 @@ from respraft.storage.directory import DataDirectory, make_directory, sync_direc
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed
 from respraft.storage.log_check import check_log, is_new, refusal_of
 from respraft.storage.log_head import Head, after_append, after_cut, after_install, identity_at_start
+from respraft.storage.log_mark import Mark
 from respraft.storage.log_options import log_options
 from respraft.storage.log_record import Found, RecordDamaged
-from respraft.storage.mark import Mark
 from respraft.storage.rocksdb import Compactor, open_database
 
 COMPACT_BYTES_MIN: Final = 16 << 20

@@ -15,9 +15,9 @@ from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogDamaged, StorageFailed, WrongDirectory
 from respraft.storage.log_head import Head
+from respraft.storage.log_mark import MarkUnreadable, read_mark
 from respraft.storage.log_options import log_options
 from respraft.storage.log_record import Found, RecordDamaged, UnknownFormat
-from respraft.storage.mark import MarkUnreadable, read_mark
 from respraft.storage.rocksdb import find_recycled_record, open_database
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")

@@ -10,7 +10,7 @@ How it is tuned (microseconds per key, with values of 100 bytes, batches of 50 p
   not flushed before the last piece. A memtable becomes one file, and RocksDB uses a file completely or not at
   all. There is one exception: when a full disk has space again, RocksDB itself may flush a part of a step. If
   the node then crashes before the last piece, the next start finds the mark of an incomplete step
-  (`pieces.py`), and is refused.
+  (`state_batches.py`), and is refused.
 * Without a bloom filter, a get of a missing key searches the whole skip list, which takes 3.5. A filter over
   whole keys in the memtable reduces that to 0.3, and the first SET of every key asks for a missing key. Files
   have filters as well.
@@ -40,8 +40,8 @@ from rocksdict import (
 )
 
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.pieces import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
 from respraft.storage.rocksdb import Compactor, find_recycled_record, open_database
+from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
 from respraft.storage.state_interface import END, StateStore
 
 MEMTABLES: Final = 2

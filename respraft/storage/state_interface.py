@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from pathlib import Path
 from typing import Final, Protocol
 
-from respraft.storage.pieces import Step
+from respraft.storage.state_batches import Step
 
 END: Final = b"\xff"
 """Behind the last key."""

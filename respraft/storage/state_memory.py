@@ -11,7 +11,7 @@ from typing import Self
 
 import msgspec
 
-from respraft.storage.pieces import Step
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 
 

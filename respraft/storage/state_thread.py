@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from respraft.storage.interface import StorageFailed
-from respraft.storage.pieces import Step
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 
 _Result = TypeVar("_Result")

@@ -17,12 +17,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from respraft.commands.definition import NO_SCRIPT, Args, Kind
-from respraft.commands.limits import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import KEYSPACE_COMMANDS, CommandTable, lookup
-from respraft.commands.transactions import COMMANDS_MAX, encode_transaction
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
+from respraft.engine.budget import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
+from respraft.engine.definition import NO_SCRIPT, Args, Kind
+from respraft.engine.multi import COMMANDS_MAX, encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.engine.table import CommandTable
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore

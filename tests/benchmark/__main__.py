@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.load import Figures, LoadFailed
+from respraft.cli.bench import Figures, LoadFailed
 from tests.benchmark.compare import compare, read, render_changes
 from tests.benchmark.load import Volume, fill, measure
 from tests.benchmark.machine import Machine, end_servers_on_sigterm, examine, stopped

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from tests.benchmark.table import markdown

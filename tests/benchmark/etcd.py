@@ -20,7 +20,7 @@ import struct
 import time
 from typing import Final
 
-from respraft.load import Run
+from respraft.cli.bench import Run
 from tests.benchmark.generator import Connection, generate, options_parser
 
 # Frame types and flags, RFC 9113 section 6.

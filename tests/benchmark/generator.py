@@ -13,7 +13,7 @@ from typing import TypeAlias, cast
 
 import uvloop
 
-from respraft.load import Figures, Run, figures
+from respraft.cli.bench import Figures, Run, figures
 from tests.benchmark.workload import KEYS, VALUE_BYTES
 
 

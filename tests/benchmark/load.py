@@ -19,7 +19,7 @@ from typing import Final
 
 import redis
 
-from respraft.load import Figures, LoadFailed
+from respraft.cli.bench import Figures, LoadFailed
 from tests.benchmark.machine import cpu_seconds
 from tests.benchmark.peers import OwnCallers, Peer
 from tests.benchmark.workload import (

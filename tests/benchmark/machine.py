@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
-from respraft import build
+from respraft import version
 
 SETTLE_S: Final = 1.5
 """After a pause a cluster may elect a leader anew; that is not what is measured."""
@@ -48,7 +48,7 @@ def examine(directory: Path) -> Machine:
         cores=len(os.sched_getaffinity(0)),
         memory_gib=memory / (1 << 30),
         kernel=platform.release(),
-        python=build.python(),
+        python=version.python(),
         file_system=_file_system(directory),
         fdatasync_us=_fdatasync_us(directory),
         load_before=os.getloadavg()[0],

@@ -29,7 +29,7 @@ import hiredis
 import redis
 import uvloop
 
-from respraft.load import Figures, Run, figures
+from respraft.cli.bench import Figures, Run, figures
 from tests.benchmark.load import Volume, measure
 from tests.benchmark.machine import cpu_seconds, end_servers_on_sigterm
 from tests.benchmark.peers import RespraftCluster

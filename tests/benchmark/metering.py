@@ -17,9 +17,9 @@ from typing import Final
 from prometheus_client import CollectorRegistry
 from prometheus_client.parser import text_string_to_metric_families
 
-from respraft.commands.large import LargeCollections
-from respraft.commands.meter import Meter
-from respraft.histograms import Histogram
+from respraft.engine.command_stats import Meter
+from respraft.engine.key_stats import LargeCollections
+from respraft.server.stats.histograms import Histogram
 from tests.benchmark.load import Volume, measure
 from tests.benchmark.machine import end_servers_on_sigterm
 from tests.benchmark.peers import RespraftCluster

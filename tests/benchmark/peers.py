@@ -16,8 +16,8 @@ from typing import Any, Final, Protocol
 import redis
 
 import respraft
-from respraft import build
-from respraft.load import Figures
+from respraft import version as build
+from respraft.cli.bench import Figures
 from tests.benchmark.workload import Endpoint, Workload
 from tests.process.cluster import Cluster
 from tests.process.eventually import eventually

@@ -15,7 +15,7 @@ from typing import Final
 import hiredis
 import redis
 
-from respraft.load import Run
+from respraft.cli.bench import Run
 from tests.benchmark.generator import Connection, generate, options_parser
 
 RELEASE: Final = (

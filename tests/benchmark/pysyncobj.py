@@ -20,7 +20,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.load import Figures, LoadFailed, figures
+from respraft.cli.bench import Figures, LoadFailed, figures
 from tests.benchmark.peers import READY_TIMEOUT_S, STOP_TIMEOUT_S, OwnCallers
 from tests.benchmark.workload import KEYS, Endpoint, Workload
 from tests.process.cluster import REPOSITORY

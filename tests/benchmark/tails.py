@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from respraft.load import Figures
+from respraft.cli.bench import Figures
 from tests.benchmark.load import Volume, measure, write_keys
 from tests.benchmark.machine import end_servers_on_sigterm
 from tests.benchmark.peers import RespraftCluster

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.load import Figures
+from respraft.cli.bench import Figures
 
 VALUE_BYTES: Final = 100
 KEYS: Final = 100_000

@@ -9,7 +9,7 @@ from html import escape
 from importlib.metadata import version
 from typing import Final, NamedTuple
 
-from respraft import build
+from respraft import version as build
 from tests.benchmark.machine import Machine
 from tests.chaos.curves import Picture
 from tests.chaos.faults import FAULTS

@@ -14,9 +14,9 @@ CORPUS: Final = Path(__file__).parent / "corpus"
 FOUND: Final = Path("build/fuzz")
 
 WATCHED: Final = {
-    "requests": ["respraft.resp", "respraft.commands", "respraft.keyspace"],
+    "requests": ["respraft.resp", "respraft.engine", "respraft.commands", "respraft.keyspace"],
     "frames": ["respraft.peer", "respraft.raft", "respraft.replica"],
-    "notices": ["respraft.server", "respraft.diagnosis"],
+    "notices": ["respraft.server", "respraft.monitoring"],
     "rows": ["respraft.rdb", "respraft.replica", "respraft.storage"],
 }
 """The code in which atheris looks for new ways, by target. Each module costs time at the start."""

@@ -18,11 +18,12 @@ from zlib import crc32
 
 from msgspec import structs
 
-from respraft.commands.definition import Kind
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.diagnosis import UP, NodeView, judge
+from respraft.commands.registry import lookup
+from respraft.engine.definition import Kind
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import count_key, encode_counts, record_key
+from respraft.monitoring.cluster_events import ClusterEvents
+from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.codec import HANDSHAKE, Codec, FrameReader, PeerProtocolError, encode_frame
 from respraft.peer.fragments import Reassembly
 from respraft.peer.snapshot_transfer import CODEC
@@ -35,15 +36,13 @@ from respraft.replica.payload import UnknownPayload, parse_foreign
 from respraft.replica.status import ReplicaMessage
 from respraft.resp.errors import ReplyError
 from respraft.resp.requests import RequestLimits, RequestParser
-from respraft.server.cluster_events import ClusterEvents
-from respraft.server.comparing import Comparing
-from respraft.server.copies import Copies
-from respraft.server.digests import DIGEST_BYTES
-from respraft.server.event_log import EventLog
-from respraft.server.interests import Interests
-from respraft.server.local import COMMANDS
-from respraft.server.neighbours import Neighbours
-from respraft.server.reports import Report, Reports
+from respraft.server.cluster.commit_hints import Interests
+from respraft.server.cluster.consistency_check import DIGEST_BYTES, Comparing
+from respraft.server.cluster.wait_replicas import Copies
+from respraft.server.commands.table import COMMANDS
+from respraft.server.pubsub.remote_subscribers import Neighbours
+from respraft.server.stats.diagnosis import UP, NodeView, judge
+from respraft.server.stats.events import EventLog
 from respraft.storage import log_record
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_memory import MemoryStateStore

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import pytest
 
-from respraft.commands.definition import NO_AUTH, NO_SCRIPT, Definition, Kind
-from respraft.commands.documentation import categories
-from respraft.server.local import COMMANDS
+from respraft.engine.definition import NO_AUTH, NO_SCRIPT, Definition, Kind
+from respraft.engine.documentation import categories
+from respraft.server.commands.table import COMMANDS
 from tests.process import wire
 from tests.process.cluster import Cluster
 from tests.process.eventually import eventually

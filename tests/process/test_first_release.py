@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from respraft.commands.first_release import FIRST_RELEASE
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import KEYSPACE
+from respraft.commands.registry import KEYSPACE
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore
 from tests.fixtures.record import Words, drawn, text
@@ -21,8 +21,8 @@ NOW_MS: Final = 1_700_000_000_000
 
 OLD_MACHINE: Final = """
 import sys, msgspec
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.commands.registry import lookup
 from respraft.storage.state_memory import MemoryStateStore
 
 store, replies = MemoryStateStore(), []

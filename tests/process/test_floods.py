@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 import redis
 
-from respraft.commands.limits import WRITE_WORK_MAX
+from respraft.engine.budget import WRITE_WORK_MAX
 from tests.attack.senders import END, ENDED, command, connect, send_and_read
 from tests.process.cluster import Cluster, ClusterFactory
 from tests.process.eventually import eventually

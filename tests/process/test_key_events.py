@@ -7,8 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
 from respraft.config import (
     ClientConfig,
     ClusterConfig,
@@ -18,8 +17,9 @@ from respraft.config import (
     NodeConfig,
     PeerConfig,
 )
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from respraft.server.server import Server
 from tests.process.ports import LOOPBACK, free_ports
 

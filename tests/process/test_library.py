@@ -9,7 +9,7 @@ import pytest
 
 import respraft
 from examples.counter import Counter
-from respraft.library.user_machine import NotDeterministic
+from respraft.library.adapter import NotDeterministic
 from respraft.storage.interface import StorageFailed
 from tests.process.cluster import SECRET
 from tests.process.eventually import eventually

@@ -2,7 +2,7 @@
 
 import threading
 
-from respraft.commands.long_reads import SLICE_ELEMENTS
+from respraft.engine.sliced_reads import SLICE_ELEMENTS
 from tests.process.cluster import Cluster
 
 ELEMENTS = 300_000

@@ -7,8 +7,8 @@ import sys
 import pytest
 from rich.console import Group
 
-from respraft.bigkeys import KEYS_AT_ONCE, Survey, tables
-from respraft.connection import Connection, parse_server
+from respraft.cli.bigkeys import KEYS_AT_ONCE, Survey, tables
+from respraft.net.client import Connection, parse_server
 from tests.process.cluster import REPOSITORY, Cluster
 from tests.process.commands import address, done, refused
 from tests.process.eventually import eventually

@@ -36,7 +36,7 @@ def planted(function):
         return function(ctx, args)
     return run
 
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
 for name in (b"APPEND", b"STRLEN"):
     object.__setattr__(lookup(name), "function", planted(lookup(name).function))
 '''

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from respraft.connection import parse_server
-from respraft.diagnosis import judge
-from respraft.overview import survey, survey_any
+from respraft.cli.status import survey, survey_any
+from respraft.net.client import parse_server
+from respraft.server.stats.diagnosis import judge
 from tests.chaos.proxy import Proxy, Rule
 from tests.process.clocks import clock_ahead
 from tests.process.cluster import PATIENT, Cluster

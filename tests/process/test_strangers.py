@@ -11,7 +11,7 @@ from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.raft.message import HeartbeatRequest, VoteRequest
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
 from tests.process.cluster import SECRET, Cluster, ClusterFactory
 from tests.process.eventually import eventually
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import pytest
 
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
 from tests.process.cluster import REPOSITORY, STEADY, Cluster, ClusterFactory
 from tests.process.eventually import eventually
 from tests.process.ports import LOOPBACK

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import redis
 
-from respraft.build import VERSION
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
+from respraft.version import VERSION
 from tests.fixtures.make import FIXTURES
 from tests.fixtures.record import FAR_MS, drawn, send, strings, text
 from tests.process.clients import Incrementer, assert_counted_once, progress

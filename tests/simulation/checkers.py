@@ -25,9 +25,9 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.ready import HardState, LogWrite, Role
-from respraft.replica.admin import ChangeDone
 from respraft.replica.compaction import ENTRY_BYTES
 from respraft.replica.payload import KIND_BATCH, KIND_OPEN, parse_commands, parse_header, size_of
+from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.client import STRINGS_DATABASES, Group, Outcome
 from tests.simulation.linearizability import NEVER, Operation, Verdict, check, shortest_violation

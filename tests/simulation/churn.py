@@ -9,9 +9,9 @@ import random
 from collections.abc import Callable
 from typing import Final
 
-from respraft.columns import ALIKE_MIN
-from respraft.commands.transactions import encode_transaction
+from respraft.engine.multi import encode_transaction
 from respraft.keyspace.settings import DEFAULTS
+from respraft.replica.columns import ALIKE_MIN
 from tests.simulation import all_types
 
 Command = tuple[bytes, ...]

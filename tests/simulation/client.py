@@ -12,10 +12,10 @@ from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
-from respraft.commands.definition import Definition, Kind
-from respraft.commands.table import KEYSPACE
-from respraft.commands.transactions import NAME as TRANSACTION
-from respraft.commands.transactions import Watched, decode_transaction, encode_transaction
+from respraft.commands.registry import KEYSPACE
+from respraft.engine.definition import Definition, Kind
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import Watched, decode_transaction, encode_transaction
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup

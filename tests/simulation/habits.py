@@ -4,7 +4,7 @@ import random
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.commands.effects import ALL_EFFECTS, NEW_EVENT
+from respraft.engine.effects import ALL_EFFECTS, NEW_EVENT
 from tests.simulation import sizes
 from tests.simulation.faults import Faults
 

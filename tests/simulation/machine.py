@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 import hiredis
 
-from respraft.commands.machine import KeyspaceMachine
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
 

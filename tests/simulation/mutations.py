@@ -12,13 +12,12 @@ from typing import Any, Final
 
 from msgspec import structs
 
-from respraft.commands.execution import Execution
-from respraft.commands.machine import KeyspaceMachine
 from respraft.config import RaftConfig
+from respraft.engine.executor import Execution
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft import election, follower, leader, membership, node, transfer
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
-from respraft.raft.electorate import ConfigurationHistory, Electorate
 from respraft.raft.log import RaftLog
 from respraft.raft.message import (
     KIND_NORMAL,
@@ -32,17 +31,18 @@ from respraft.raft.message import (
     VoteRequest,
 )
 from respraft.raft.progress import Progress
+from respraft.raft.quorum import ConfigurationHistory, Electorate
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, Role
 from respraft.raft.state import RaftState
-from respraft.replica import changes, formation
+from respraft.replica import bootstrap, conf_change
 from respraft.replica import membership as replica_membership
 from respraft.replica.answer import Refusal
-from respraft.replica.barrier import ReadBarrier
 from respraft.replica.batch import Batch
+from respraft.replica.bootstrap import Objection, PeerIdentity
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.formation import Objection, PeerIdentity
-from respraft.replica.origin import Origin
+from respraft.replica.proposer import Origin
+from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
 from respraft.replica.status import Outcome, Output
@@ -194,7 +194,7 @@ def _older_copy_takes_part() -> Sequence[Replacement]:
     def is_older_copy(nonce: int, newest: int) -> bool:
         return False
 
-    return [(formation, "is_older_copy", is_older_copy)]
+    return [(bootstrap, "is_older_copy", is_older_copy)]
 
 
 def _removed_by_another_cluster() -> Sequence[Replacement]:
@@ -211,7 +211,7 @@ def _removed_by_another_cluster() -> Sequence[Replacement]:
             return Objection("removed", removed=True)
         return original(configurations, listed, founders, invited, peer, newest_life)
 
-    original = formation.check_peer
+    original = bootstrap.check_peer
     return [(replica_membership, "check_peer", check_peer)]
 
 
@@ -592,7 +592,7 @@ def _replaced_one_stays() -> Sequence[Replacement]:
     def without(members: dict[NodeId, Any], node_id: NodeId, address: str) -> dict[NodeId, Any]:
         return members
 
-    return [(changes, "_without", without)]
+    return [(conf_change, "_without", without)]
 
 
 # Leaders are cut off and paused on fast machines, so that two leaders overlap.

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from respraft.commands import execution
-from respraft.commands.context import Context
-from respraft.commands.definition import Args
-from respraft.commands.table import KEYSPACE
-from respraft.commands.transactions import Transaction, decode_transaction
+from respraft.commands.registry import KEYSPACE
+from respraft.engine import executor
+from respraft.engine.context import Context
+from respraft.engine.definition import Args
+from respraft.engine.multi import Transaction, decode_transaction
 from respraft.resp.replies import Reply
 from tests.simulation.mutations import Mutation, Replacement
 
@@ -22,7 +22,7 @@ def _watched_keys_are_not_compared() -> Sequence[Replacement]:
     def decode(args: Args) -> Transaction:
         return decode_transaction(args)._replace(watched=[])
 
-    return [(execution, "decode_transaction", decode)]
+    return [(executor, "decode_transaction", decode)]
 
 
 def _repeated_requests_are_executed() -> Sequence[Replacement]:

@@ -6,23 +6,22 @@ See `mutations.py`.
 from collections.abc import Sequence
 from typing import Any, Final
 
-from respraft.commands import limits
-from respraft.commands.definition import Args, Definition
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine import budget
+from respraft.engine.definition import Args, Definition
 from respraft.keyspace import rows as rows_module
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES, prefix_of
 from respraft.keyspace.rows import Rows
+from respraft.lua.interpreter import Interpreter
+from respraft.lua.state import ADDRESSES, State
 from respraft.replica import applier
 from respraft.replica.command_group import Client
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
-from respraft.scripts.interpreter import Interpreter
-from respraft.scripts.state import ADDRESSES, State
-from respraft.server.deferred import Deferred
-from respraft.server.waiter import Name, Waiter
-from respraft.server.waiting import KEYS_BYTES_MAX, WaitingRoom
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, Name, Waiter, WaitingRoom
+from respraft.server.runtime.deferred import Deferred
 from tests.simulation.mutations import Mutation, Replacement
 
 # A cluster that makes progress, and whose nodes have their own sizes.
@@ -63,7 +62,7 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
         context.revision = 0
         try:
             for waiter in queue:
-                context.begin(limits.WRITE_WORK_MAX)
+                context.begin(budget.WRITE_WORK_MAX)
                 execution.run_inside(lookup(waiter.args[0]), waiter.args)
         except ReplyError:
             if not undone_at_the_limit:

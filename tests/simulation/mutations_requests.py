@@ -9,10 +9,10 @@ from respraft.config import RaftConfig
 from respraft.peer.handshake import Dialing, Handshake, Refusal, Refused
 from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import Index, NodeId
-from respraft.replica.admin import Executor
 from respraft.replica.admission import Admission
-from respraft.replica.leading import Leading
+from respraft.replica.leader import Leading
 from respraft.replica.message import AdminRequest
+from respraft.replica.reconfiguration import Executor
 from tests.simulation.mutations import Mutation, Replacement
 
 # Operators change members all the time, and leaders hand over. Nodes are cut off for a while.

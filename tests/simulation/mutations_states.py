@@ -6,12 +6,12 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
-from respraft.commands.context import Context
 from respraft.config import RaftConfig
+from respraft.engine.context import Context
 from respraft.keyspace.database import Database
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import VALUES
-from respraft.node.installing import Installing
+from respraft.node.snapshots import Installing
 from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, SnapshotReceiver, Write
 from respraft.raft.log import RaftLog
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint
@@ -19,12 +19,12 @@ from respraft.raft.progress import Progress
 from respraft.raft.ready import RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.compaction import Compaction
-from respraft.replica.machine import META_PREFIX
-from respraft.replica.origin import Origin
+from respraft.replica.proposer import Origin
 from respraft.replica.session import Session, SessionTable
 from respraft.replica.snapshots import Snapshots
-from respraft.storage import pieces
-from respraft.storage.pieces import HALF_WAY, Piece, Step
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage import state_batches
+from respraft.storage.state_batches import HALF_WAY, Piece, Step
 from tests.simulation import state_disk
 from tests.simulation.mutations import Mutation, Replacement
 from tests.simulation.state_disk import StateDisk
@@ -196,7 +196,7 @@ def _steps_have_no_mark() -> Sequence[Replacement]:
         for keys, values, ranges in original(step, at_once):
             yield (keys, values, ranges) if HALF_WAY not in keys else ((), (), ranges)
 
-    original = pieces.in_pieces
+    original = state_batches.in_pieces
     return [(state_disk, "in_pieces", in_pieces)]
 
 
@@ -205,7 +205,7 @@ def _mark_goes_first() -> Sequence[Replacement]:
         first, *records, last = original(step, at_once)
         yield from (first, last, *records)
 
-    original = pieces.in_pieces
+    original = state_batches.in_pieces
     return [(state_disk, "in_pieces", in_pieces)]
 
 

@@ -11,9 +11,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, NoReturn, Protocol
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
 from respraft.config import TICK_MS, Config
+from respraft.engine.effect_types import KeyEffect
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.node.driver import Driver
 from respraft.raft.clock import LogClock
@@ -24,10 +24,10 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import HardState, LogWrite, Ready
 from respraft.replica.answer import Answer
 from respraft.replica.applier import META_CONFIGURATION, load_applied
-from respraft.replica.formation import PeerIdentity
-from respraft.replica.lives import nonce_of
+from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
+from respraft.replica.rollback_check import nonce_of
 from respraft.replica.status import Identity, Outcome, ReplicaMessage
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore

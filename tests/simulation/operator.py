@@ -12,7 +12,7 @@ from respraft.raft.configuration import ChangeId, Configuration, Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, Role, TransferRefused
 from respraft.replica.answer import Answer
-from respraft.replica.changes import (
+from respraft.replica.conf_change import (
     Action,
     AddMember,
     MoveMember,
@@ -132,7 +132,7 @@ class Operator:
         return member is None or not member.voter or configuration.member(node.replaces) is not None
 
     def _ask_to_rejoin(self, node: SimulatedNode) -> None:
-        """Ask random members until the node's own log says that it is a member (`server/rejoining.py`)."""
+        """Ask random members until the node's own log says that it is a member (`server/cluster/join.py`)."""
         world = self._world
         assert world.configuration is not None, "there must be a committed configuration"
         if not self._on_its_way(node):

@@ -15,8 +15,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
-from respraft.commands.transactions import NAME as TRANSACTION
-from respraft.commands.transactions import decode_transaction
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
 from respraft.raft.message import Index
 
 DATABASE: Final = 8

@@ -9,9 +9,9 @@ import random
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import GENERIC_EVENT, LIST_EVENT, NEW_EVENT, PASSED_ON, PLACE_BITS
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT, NEW_EVENT, PASSED_ON, PLACE_BITS
 from respraft.keyspace.record import META
 from respraft.raft.message import Index
 from respraft.storage.state_memory import MemoryStateStore

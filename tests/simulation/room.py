@@ -4,13 +4,13 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.stocks import Stocks
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.ready_keys import Stocks
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.server.effects import EffectQueue
-from respraft.server.waiting import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, WaitingRoom
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, WaitingRoom
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.simulation.process import SimulatedLoop
 
 if TYPE_CHECKING:

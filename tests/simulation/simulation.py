@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-from respraft.commands.effect import KeyEffect
 from respraft.config import (
     TICK_MS,
     ClientConfig,
@@ -30,9 +29,9 @@ from respraft.config import (
     NodeConfig,
     PeerConfig,
 )
-from respraft.node.answering import give
-from respraft.node.installing import UNSURE_S
-from respraft.node.states import RETRY_S
+from respraft.engine.effect_types import KeyEffect
+from respraft.node.replies import give
+from respraft.node.snapshots import RETRY_S, UNSURE_S
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import (
     KIND_CONFIGURATION,
@@ -47,9 +46,8 @@ from respraft.raft.message import (
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
 from respraft.replica.answer import Answer
 from respraft.replica.status import ReplicaMessage
-from respraft.server.waiter import Request
-from respraft.server.waiting import CHECK_S
-from respraft.storage import pieces
+from respraft.server.clients.blocking import CHECK_S, Request
+from respraft.storage import state_batches
 from tests.accounts import Accounts
 from tests.elements import Elements
 from tests.simulation import checkers, churn, faults, queues, sizes
@@ -214,7 +212,7 @@ class Simulation:
         result = Result(self.seed)
         try:
             # There are no other threads to give way to.
-            with sizes.of_a_run(self.sizes), patch.object(pieces, "give_way", lambda: None):
+            with sizes.of_a_run(self.sizes), patch.object(state_batches, "give_way", lambda: None):
                 self._run()
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-import respraft.commands.machine
-import respraft.commands.table
-import respraft.server.waiting  # noqa: F401 (`places_of` looks at the modules that are loaded)
-from respraft.keyspace import executed, scripts
+import respraft.commands.registry
+import respraft.engine.state_machine
+import respraft.server.clients.blocking  # noqa: F401 (`places_of` looks at the modules that are loaded)
+from respraft.keyspace import once_replies, script_cache
 from respraft.keyspace.record import DATABASES
 
 Table = Mapping[str, tuple[Any, ...]]
@@ -39,7 +39,7 @@ BY_SEED: Final[Table] = {
     ),
     "keyspace.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
     "keyspace.sorted_sets.MANY": (16, 2, 5),
-    "keyspace.elements.MANY": (16, 2, 5),
+    "keyspace.member_rows.MANY": (16, 2, 5),
     "keyspace.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
         (3, 2, 1, 4096),
         (3, 2, 1, 60),
@@ -48,30 +48,30 @@ BY_SEED: Final[Table] = {
         (128, 32, 32, 4096),
     ),
     "keyspace.lists.TRIMMED_IN_PLACE_MAX": (32, 2),
-    "keyspace.elements._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
-    "keyspace.elements.AT_ONCE_BYTES_MAX": (64 << 20, 50),
+    "keyspace.member_rows._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
+    "keyspace.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
     "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
     "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),
     "keyspace.budget.TOUCHED_PER_HELD": (8, 2),
     "keyspace.ranks.PART_ROWS PART_ROWS_MAX PART_ROWS_MIN": ((3, 4, 2), (6, 8, 2), (96, 128, 32)),
-    "keyspace.counts.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": ((3, 4, 2), (6, 8, 2), (192, 256, 64)),
+    "keyspace.rank_index.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": ((3, 4, 2), (6, 8, 2), (192, 256, 64)),
     "keyspace.streams.RECORD_BYTES_MAX": (8192, 200, 0),
     "keyspace.streams.NODE_WORK": (10, 1, 50),
     "keyspace.stream_nodes.SIZE_MAX": (65536, 300, 60),
     "keyspace.stream_groups._ACKNOWLEDGED_MAX": (100, 1, 3),
     "keyspace.generations.ROW_OVERHEAD_BYTES": (100, 10),
     "keyspace.rows.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
-    "keyspace.scripts.LOADED_BYTES_MAX": (64 << 20, 600),
+    "keyspace.script_cache.LOADED_BYTES_MAX": (64 << 20, 600),
     # With low limits, commands fail after they have changed something, and entries end early.
-    "commands.limits.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (150, 150), (150, 450)),
-    "commands.limits.ENTRY_WORK_MAX": (100_000, 100),
+    "engine.budget.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (150, 150), (150, 450)),
+    "engine.budget.ENTRY_WORK_MAX": (100_000, 100),
 }
 
 WITHOUT_ACCOUNTS: Final[Table] = {
-    "keyspace.executed.GENERATION_BYTES_MAX": (16 << 20, 300, 1),
-    "keyspace.scripts.GENERATION_BYTES_MAX": (4 << 20, 600, 1),
+    "keyspace.once_replies.GENERATION_BYTES_MAX": (16 << 20, 300, 1),
+    "keyspace.script_cache.GENERATION_BYTES_MAX": (4 << 20, 600, 1),
     "keyspace.removals.SLOTS _FORMAT": tuple((slots, f">{slots + DATABASES}Q") for slots in (4096, 1, 8, 64)),
-    "commands.limits.COMMAND_BYTES_MAX": (256 << 20, 30_000),
+    "engine.budget.COMMAND_BYTES_MAX": (256 << 20, 30_000),
 }
 """Like `BY_SEED`, for runs without `tests/accounts.py`. It needs RAFT.ONCE, EVALSHA and long lists."""
 
@@ -83,10 +83,10 @@ BY_NODE: Final[Table] = {
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
     "keyspace.rows.MAP_BYTES": (1000, 1, 5000),
-    "keyspace.key_order.PIECE_KEYS": (512, 1, 3),
-    "server.waiting.TRIES_MAX": (256, 1, 2),
-    "server.waiting.PORTION_MAX": (5000, 3),
-    "server.effects.PORTION": (500, 1),
+    "keyspace.sorted_keys.PIECE_KEYS": (512, 1, 3),
+    "server.clients.blocking.TRIES_MAX": (256, 1, 2),
+    "server.clients.blocking.PORTION_MAX": (5000, 3),
+    "server.runtime.effect_queue.PORTION": (500, 1),
 }
 
 ARGUMENTS: Final = ("keyspace.keyspace.READ_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")
@@ -144,11 +144,13 @@ def of_a_run(sizes: Sizes) -> Iterator[None]:
     originals = [variables[name] for variables, name in places]
     sizes.set()
     USUAL.set()
-    of_scripts = (scripts.GENERATION_BYTES_MAX, scripts.LOADED_BYTES_MAX)
+    of_scripts = (script_cache.GENERATION_BYTES_MAX, script_cache.LOADED_BYTES_MAX)
     try:
         with (
-            patch.object(scripts.Scripts.__init__, "__defaults__", of_scripts),
-            patch.object(executed.Executed.__init__, "__defaults__", (executed.GENERATION_BYTES_MAX,)),
+            patch.object(script_cache.Scripts.__init__, "__defaults__", of_scripts),
+            patch.object(
+                once_replies.Executed.__init__, "__defaults__", (once_replies.GENERATION_BYTES_MAX,)
+            ),
         ):
             yield
     finally:
@@ -172,7 +174,7 @@ def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
         for module_name, module in sorted(sys.modules.items())
         if module_name == home
         or (
-            module_name.startswith(("respraft.keyspace.", "respraft.commands."))
+            module_name.startswith(("respraft.keyspace.", "respraft.engine.", "respraft.commands."))
             and hasattr(module, name)
             and (home, name) in _imports(module.__file__)
         )

@@ -1,9 +1,9 @@
 """The state of a simulated node on disk, and the thread that writes changes from memory to it.
 
 The machine writes to `storage/state_thread.py` as in production, or directly to this disk in some runs. Many
-changes are written in several pieces, as in production (`storage/pieces.py`), and the power may fail after
-each piece. Usually all pieces are then lost, as with RocksDB, whose memtable becomes one file. In some runs
-(`half_steps`) a part of them stays. The node must then recognise this by a mark, and must not start.
+changes are written in several pieces, as in production (`storage/state_batches.py`), and the power may fail
+after each piece. Usually all pieces are then lost, as with RocksDB, whose memtable becomes one file. In some
+runs (`half_steps`) a part of them stays. The node must then recognise this by a mark, and must not start.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 from respraft.raft.message import Index
 from respraft.replica.applier import META_APPLIED, decode_applied
-from respraft.replica.machine import META_PREFIX
-from respraft.storage.pieces import HALF_WAY, Step, in_pieces
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.state_batches import HALF_WAY, Step, in_pieces
 from respraft.storage.state_memory import MemoryStateStore
 
 if TYPE_CHECKING:

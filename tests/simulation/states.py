@@ -7,13 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
-from respraft.node.installing import Installing
 from respraft.node.interface import States, StatesOwner
-from respraft.node.states import INSTALL_LOOK_S, RETRY_S
+from respraft.node.snapshots import INSTALL_LOOK_S, RETRY_S, Installing
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
-from respraft.replica.machine import META_PREFIX
+from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.state_interface import StateStore
 from tests.simulation.transfer import Arriving, Sending, files_of, sizes_of
 

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from respraft.commands.transactions import Watched, encode_transaction
+from respraft.engine.multi import Watched, encode_transaction
 from tests.accounts import Accounts, Customer, Operation
 from tests.simulation.client import as_sent
 from tests.unit.commands.keyspace import Keyspace

@@ -3,8 +3,8 @@
 import random
 from typing import Final
 
-from respraft.commands.definition import INTERNAL, Kind
-from respraft.commands.table import KEYSPACE
+from respraft.commands.registry import KEYSPACE
+from respraft.engine.definition import INTERNAL, Kind
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types
 from tests.unit.commands.keyspace import NOON_MS, Keyspace

@@ -11,19 +11,19 @@ from respraft.keyspace.settings import DEFAULTS
 from tests.simulation import churn, sizes
 
 FORMAT: Final = {
-    "chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
-    "counts.COUNT_MAX": "The most that the byte of a count holds.",
-    "elements.HEAD_BYTES": "The length of a stored head.",
-    "executed._SEQUENCE_BYTES": "The width of a stored sequence number.",
-    "field_deadlines.HEAD_BYTES": "The length of a stored head.",
+    "list_chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
+    "rank_index.COUNT_MAX": "The most that the byte of a count holds.",
+    "member_rows.HEAD_BYTES": "The length of a stored head.",
+    "once_replies._SEQUENCE_BYTES": "The width of a stored sequence number.",
+    "hash_expiry.HEAD_BYTES": "The length of a stored head.",
     "first_release.CONVERSION_LEVEL": "A feature level.",
     "first_release._HASHED": "A bit of a stored number.",
     "hashes._HASHTABLE": "A stored flag.",
     "hashes._DEADLINE_BYTES _TIMES_END": "Widths and offsets of stored times.",
-    "integers.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
-    "integers.ABSENT": "A marker, not a size.",
-    "packed.PAIR_BYTES _LENGTH_MAX": "The width of two stored lengths, and the most that one holds.",
-    "packed.ABSENT": "A marker, not a size.",
+    "intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
+    "intset.ABSENT": "A marker, not a size.",
+    "packed_pairs.PAIR_BYTES _LENGTH_MAX": "The width of two stored lengths, and the most that one holds.",
+    "packed_pairs.ABSENT": "A marker, not a size.",
     "record.DATABASES EXECUTED_REQUESTS SCRIPTS LIBRARIES USERS SHORTAGES": "Database numbers in store keys.",
     "record.STRING HASH LIST SET SORTED_SET STREAM": "Stored types.",
     "record.HAS_DEADLINE HAS_REFERENCE PARTS_EXPIRE EXPIRES _TYPE": "Bits of a record's first byte.",
@@ -31,9 +31,9 @@ FORMAT: Final = {
     "record.NO_DEADLINE NEVER": "Markers in a stored time.",
     "record.VALUE_AT _REFERENCE_BYTES _DEADLINE_END": "Widths and offsets in a record.",
     "record.PLACES PLACE_BYTES": "The width of the hash in front of a store key.",
-    "scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": "Widths in a packed sorted set.",
-    "scores.ABSENT": "A marker, not a size.",
-    "scripts._LOADED_ROWS": "The number of a collection in store keys.",
+    "packed_scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": "Widths in a packed sorted set.",
+    "packed_scores.ABSENT": "A marker, not a size.",
+    "script_cache._LOADED_ROWS": "The number of a collection in store keys.",
     "sets._INTSET _HASHTABLE": "Stored flags.",
     "stream_groups._ID_BYTES": "The width of an entry's id.",
     "stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": "Widths and offsets in a stream node.",
@@ -107,16 +107,16 @@ def test_no_varied_number_is_copied_where_the_simulator_cannot_reach_it() -> Non
             }
     # `sizes.of_a_run` replaces the defaults, and the constant that follows from SLOTS.
     assert copied == {
-        "executed.GENERATION_BYTES_MAX",
-        "scripts.GENERATION_BYTES_MAX",
-        "scripts.LOADED_BYTES_MAX",
+        "once_replies.GENERATION_BYTES_MAX",
+        "script_cache.GENERATION_BYTES_MAX",
+        "script_cache.LOADED_BYTES_MAX",
         "removals.SLOTS",
     }
 
 
 def test_a_run_sets_each_copy_of_a_number_and_restores_it() -> None:
     places = sizes.places_of("keyspace.record.INLINE_BYTES_MAX")
-    assert {"respraft.keyspace.texts", "respraft.commands.context"} <= {
+    assert {"respraft.keyspace.system_tables", "respraft.engine.context"} <= {
         each["__name__"] for each, _ in places
     }
     with sizes.of_a_run(sizes.Sizes(sizes.BY_SEED)):

@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from respraft.commands.meter import Meter
+from respraft.engine.command_stats import Meter
+from respraft.library.adapter import UserMachine, pieces_of
+from respraft.library.commands import command
 from respraft.library.machine import Context, Machine
-from respraft.library.own_command import command
-from respraft.library.user_machine import UserMachine, pieces_of
-from respraft.replica.machine import AttachedRead, Command, DatabaseCommand, Reply
+from respraft.replica.state_machine import AttachedRead, Command, DatabaseCommand, Reply
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
@@ -144,7 +144,7 @@ def test_seeds_with_a_users_machine(block: int, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr("tests.simulation.simulation.Reference", NoReference)
     monkeypatch.setattr("tests.simulation.client.KEYS", keys)
     monkeypatch.setattr("tests.simulation.simulation.KEYS", keys)
-    monkeypatch.setattr("respraft.library.user_machine.READS_S_MAX", float("inf"))
+    monkeypatch.setattr("respraft.library.adapter.READS_S_MAX", float("inf"))
     commands = lives = installs = 0
     for seed in range(block * 10, block * 10 + 10):
         result = run_seed(seed, overrides={"all_types": 0.0, "accounts": 0.0, "churn": 0.0, "workers": 0})

@@ -7,10 +7,10 @@ import random
 from collections.abc import Iterator
 from typing import Final
 
-from respraft.commands.access_rules import User, changed
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
-from respraft.commands.users import DEFAULT
+from respraft.commands.registry import lookup
+from respraft.engine.acl import User, changed
+from respraft.engine.acl_users import DEFAULT
+from respraft.engine.multi import encode_transaction
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Refusal
 from respraft.resp.errors import ReplyError

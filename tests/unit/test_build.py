@@ -14,7 +14,7 @@ from typing import Final
 
 import pytest
 
-from respraft import build
+from respraft import version
 
 PROJECT: Final = Path(__file__).parents[2]
 COMPILED: Final[tuple[str, ...]] = runpy.run_path(str(PROJECT / "setup.py"))["MODULES"]
@@ -74,7 +74,7 @@ def test_all_listed_modules_are_compiled_or_none_is() -> None:
         module = importlib.import_module(name.removesuffix(".py").replace("/", "."))
         assert module.__file__ is not None
         compiled.add(not module.__file__.endswith(".py"))
-    assert compiled == {build.kind() == "compiled"}
+    assert compiled == {version.kind() == "compiled"}
 
 
 PLAIN: Final = {
@@ -127,7 +127,7 @@ PLAIN: Final = {
     ],
 )
 def test_an_optimised_python_is_recognised(variables: dict[str, str], optimised: bool | None) -> None:
-    assert build.optimised(variables) is optimised
+    assert version.optimised(variables) is optimised
 
 
 def test_files_that_are_no_modules_are_installed() -> None:

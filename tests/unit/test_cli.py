@@ -16,10 +16,12 @@ from pathlib import Path
 import pytest
 
 import respraft
-from respraft import __version__, build, cli, launcher
+from respraft import __version__, version
+from respraft.cli import cluster as launcher
+from respraft.cli import main
+from respraft.cli.cluster import Plan, config_text
 from respraft.config import Config, ConfigError
-from respraft.config_file import load, parse
-from respraft.launcher import Plan, config_text
+from respraft.config.loader import load, parse
 from tests.process.ports import free_base
 
 PROJECT = Path(__file__).parents[2]
@@ -28,7 +30,7 @@ STAND_IN = """
 import http.server, os, sys
 from pathlib import Path
 from respraft.config import parse_address
-from respraft.config_file import load
+from respraft.config.loader import load
 
 class Ready(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -309,10 +311,12 @@ def test_an_impossible_plan_is_refused(nodes: int, port: int, said: str, tmp_pat
 
 def test_the_version_is_shown(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
-        cli.main(["--version"])
+        main.main(["--version"])
 
     assert ended.value.code == 0
-    assert capsys.readouterr().out == f"respraft {__version__} ({build.kind()}), Python {build.python()}\n"
+    assert (
+        capsys.readouterr().out == f"respraft {__version__} ({version.kind()}), Python {version.python()}\n"
+    )
 
 
 def test_a_configuration_error_is_one_line_and_exit_status_2(
@@ -321,7 +325,7 @@ def test_a_configuration_error_is_one_line_and_exit_status_2(
     path = tmp_path / "respraft.toml"
     path.write_text("[nodes]\n")
 
-    assert cli.main(["server", "--config", str(path)]) == 2
+    assert main.main(["server", "--config", str(path)]) == 2
     assert capsys.readouterr().err == f"respraft: {path}: nodes is not known; did you mean node?\n"
 
 
@@ -349,7 +353,7 @@ def test_problems_with_addresses_and_directories_are_reported_before_anything_ch
     text = (PROJECT / "conf/respraft.toml").read_text(encoding="utf-8").replace(old, new, 1)
     path.write_text(text.replace("data/node-1", "{home}/data").replace("{home}", str(tmp_path)))
 
-    assert cli.main(["server", "--config", str(path)]) == 2
+    assert main.main(["server", "--config", str(path)]) == 2
     error = capsys.readouterr().err
     assert error.startswith(f"respraft: {said}".replace("{home}", str(tmp_path)))
     assert error.endswith("Nothing was changed\n")
@@ -389,7 +393,7 @@ def test_log_lines_begin_with_the_time_in_utc() -> None:
 
 def test_importing_the_package_loads_only_what_is_used() -> None:
     code = (
-        "import sys, respraft, respraft.cli; "
+        "import sys, respraft, respraft.cli.main; "
         "heavy = {'rocksdict', 'uvloop', 'msgspec', 'prometheus_client'}; "
         "assert not heavy & set(sys.modules), heavy & set(sys.modules); "
         "assert set(respraft.__all__) == set(dir(respraft)); "

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from respraft.cli import main, make_parser
-from respraft.completion import script
+from respraft.cli.completion import script
+from respraft.cli.main import main, make_parser
 
 COMPLETE = """
 COMP_WORDS=(respraft "$@") COMP_CWORD=$#

@@ -19,8 +19,8 @@ from respraft.config import (
     is_loopback,
     parse_address,
 )
-from respraft.config_file import load, parse
-from respraft.preflight import check_data_dir, exposures
+from respraft.config.loader import load, parse
+from respraft.node.preflight import check_data_dir, exposures
 
 CONTAINERS = Path(__file__).parents[2] / "conf/containers"
 

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from respraft.config import ConfigError
-from respraft.config_file import load
-from respraft.config_rewrite import rewrite
+from respraft.config.loader import load
+from respraft.server.commands.config import rewrite
 
 TEXT = """\
 # Comments stay.

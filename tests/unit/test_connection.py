@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from respraft.config_value import ConfigError
-from respraft.connection import PASSWORD_VARIABLE, Server, parse_server
+from respraft.config.values import ConfigError
+from respraft.net.client import PASSWORD_VARIABLE, Server, parse_server
 
 
 def test_addresses_and_urls() -> None:

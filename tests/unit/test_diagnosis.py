@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from respraft.diagnosis import REFUSING, SILENT, STOPPED, UP, NodeView, judge
+from respraft.server.stats.diagnosis import REFUSING, SILENT, STOPPED, UP, NodeView, judge
 
 NODES = [
     NodeView(

@@ -5,8 +5,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from respraft.commands.settings import REPLICATED
-from respraft.server.local.settings import SETTINGS
+from respraft.commands.internal import REPLICATED
+from respraft.server.commands.config import SETTINGS
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [*sorted(PROJECT.glob("*.md")), *sorted((PROJECT / "docs").glob("*.md"))]

@@ -15,13 +15,13 @@ from rocksdict import Options, Rdict
 
 import respraft
 from examples.counter import Counter
-from respraft.build import VERSION
 from respraft.peer.codec import Codec
 from respraft.peer.snapshot_transfer import CODEC
 from respraft.replica.status import ReplicaMessage
 from respraft.storage.interface import WrongDirectory
 from respraft.storage.log import open_log
 from respraft.storage.log_record import FORMAT, KEY_IDENTITY
+from respraft.version import VERSION
 from tests.fixtures.make import FIXTURES, READS, ask, library_configuration, running
 from tests.fixtures.messages import MESSAGES, SNAPSHOT_MESSAGES, handshake, introduction
 

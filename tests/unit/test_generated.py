@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from respraft.config import RaftConfig
-from respraft.config_file import load
+from respraft.config.loader import load
 from tests import generate
 from tests.man_page import man_page
 

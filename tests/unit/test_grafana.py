@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from respraft import metrics
+from respraft.server.stats import metrics
 
 PROJECT: Final = Path(__file__).parents[2]
 DASHBOARD: Final = PROJECT / "grafana/dashboards/respraft.json"

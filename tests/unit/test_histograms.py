@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client import Histogram as LibraryHistogram
 
-from respraft.histograms import Histogram
+from respraft.server.stats.histograms import Histogram
 
 BOUNDS = (0.0001, 0.5, 1, 2048)
 

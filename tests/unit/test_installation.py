@@ -10,7 +10,7 @@ import kubernetes_validate  # type: ignore[import-untyped]
 import pytest
 import yaml
 
-from respraft.config_file import parse
+from respraft.config.loader import parse
 
 PROJECT: Final = Path(__file__).resolve().parents[2]
 CONF: Final = PROJECT / "conf"

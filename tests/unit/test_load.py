@@ -1,6 +1,6 @@
 """The figures of a load."""
 
-from respraft.load import Figures, figures
+from respraft.cli.bench import Figures, figures
 
 
 def test_one_answer_is_enough_for_figures() -> None:

@@ -7,7 +7,8 @@ import pytest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.parser import text_string_to_metric_families
 
-from respraft import __version__, metrics
+from respraft import __version__
+from respraft.server.stats import metrics
 
 UNITS = ("_seconds", "_bytes")
 BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit.

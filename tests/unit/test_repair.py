@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from respraft import cli
+from respraft.cli import main
+from respraft.cli.repair import RepairRefused, rejoin
 from respraft.config import Config
-from respraft.config_file import parse
+from respraft.config.loader import parse
 from respraft.exit_codes import EXIT_WRONG
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import SnapshotPoint
 from respraft.raft.ready import HardState
-from respraft.repair import RepairRefused, rejoin
 from respraft.replica.applier import META_CONFIGURATION
-from respraft.replica.machine import META_PREFIX
+from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import DirectoryInUse, LogDamaged, StartRefused, StorageFailed
 from respraft.storage.log import open_log
 from respraft.storage.log_options import log_options
@@ -283,11 +283,11 @@ def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None
     path = filled(tmp_path / "data")
     file = tmp_path / "respraft.toml"
     file.write_text(config_text(path))
-    assert cli.main(["repair", "--rejoin", "--config", str(file)]) == EXIT_WRONG
+    assert main.main(["repair", "--rejoin", "--config", str(file)]) == EXIT_WRONG
     assert "is intact" in capsys.readouterr().err
-    assert cli.main(["repair", "--rejoin", "--config", str(file), "--even-if-whole"]) == 0
+    assert main.main(["repair", "--rejoin", "--config", str(file), "--even-if-whole"]) == 0
     assert "ready to come back" in capsys.readouterr().out
-    assert cli.main(["repair", "--rejoin", "--config", str(file), "--contact", "nonsense"]) == 2
+    assert main.main(["repair", "--rejoin", "--config", str(file), "--contact", "nonsense"]) == 2
 
 
 def test_a_damaged_rejoin_file_is_refused(tmp_path: Path) -> None:

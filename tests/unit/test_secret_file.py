@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from respraft.config import ConfigError
-from respraft.secret_file import others_can_read, read_secret
+from respraft.config.secrets import others_can_read, read_secret
 
 
 @pytest.mark.parametrize("content", [b"pa55 word", b"pa55 word\n", b"pa55 word\r\n"])

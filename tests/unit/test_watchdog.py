@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from respraft.activity import Activity, Step
-from respraft.watchdog import SAMPLE_S, SLOW_STEP_FACTOR, Sample, Stopwatch, sample_of
+from respraft.watchdog.activity import Activity, Step
+from respraft.watchdog.process import SAMPLE_S, SLOW_STEP_FACTOR, Sample, Stopwatch, sample_of
 
 STEP = Step(1, 7, 2, "SET", "")
 

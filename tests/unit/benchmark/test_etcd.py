@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from respraft.load import LoadFailed, Run
+from respraft.cli.bench import LoadFailed, Run
 from tests.benchmark import etcd
 
 PUT_RESPONSE = b"\0\0\0\0\x04\x0a\x02\x10\x01"

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from respraft.load import Figures, LoadFailed, Run, figures
+from respraft.cli.bench import Figures, LoadFailed, Run, figures
 from tests.benchmark.load import Volume, parse_redis_benchmark, together
 from tests.benchmark.machine import cpu_seconds
 from tests.benchmark.workload import FULL, STANDARD, VALUE_BYTES, Workload

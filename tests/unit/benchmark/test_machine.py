@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
-from respraft import build
+from respraft import version
 from tests.benchmark.machine import examine
 
 
 def test_results_name_the_interpreter_and_whether_it_is_optimised(tmp_path: Path) -> None:
     machine = examine(tmp_path)
 
-    assert machine.python == build.python()
-    assert f"Python {build.python()}" in str(machine)
+    assert machine.python == version.python()
+    assert f"Python {version.python()}" in str(machine)

@@ -1,6 +1,6 @@
 """The table: medians, gaps and ratios."""
 
-from respraft.load import Figures
+from respraft.cli.bench import Figures
 from tests.benchmark.table import Cell, medians, render
 from tests.benchmark.workload import Measurement
 

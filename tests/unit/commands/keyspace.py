@@ -3,15 +3,15 @@
 import random
 import shlex
 
-from respraft.commands.definition import Kind
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import ALL_EFFECTS
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.definition import Kind
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import NO_DEADLINE, count_key, encode_counts, encode_record, record_key
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
 
 NOON_MS = 1_700_000_000_000

@@ -6,9 +6,9 @@ from typing import Final
 
 import pytest
 
-from respraft.commands.access_rules import CATEGORIES, STORED_LEVEL, User, changed, load_user, stored_form
-from respraft.commands.definition import Definition
-from respraft.server.local import COMMANDS
+from respraft.engine.acl import CATEGORIES, STORED_LEVEL, User, changed, load_user, stored_form
+from respraft.engine.definition import Definition
+from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import RedisServer, reference
 
 NAMES: Final = (

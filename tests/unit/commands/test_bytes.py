@@ -8,24 +8,25 @@ import tracemalloc
 
 import pytest
 
-from respraft import build
-from respraft.commands import context, execution, long_reads, passing
-from respraft.commands.definition import Kind
-from respraft.commands.limits import BYTES_LEVEL
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
-from respraft.keyspace import budget, elements, keyspace
+from respraft import version
+from respraft.commands import list_handoff
+from respraft.commands.registry import lookup
+from respraft.engine import context, executor, sliced_reads
+from respraft.engine.budget import BYTES_LEVEL
+from respraft.engine.definition import Kind
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace import budget, keyspace, member_rows
+from respraft.lua.interpreter import Limits
 from respraft.rdb.dump import seal
 from respraft.rdb.primitives import encode_string
 from respraft.rdb.values import encode_list, encode_text
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
-from respraft.scripts.interpreter import Limits
 from respraft.storage.state import RocksStateStore
 
 pytestmark = pytest.mark.skipif(
-    build.kind() == "compiled", reason="these tests lower the limits, which mypyc compiles in as constants"
+    version.kind() == "compiled", reason="these tests lower the limits, which mypyc compiles in as constants"
 )
 
 NOON = 1_700_000_000_000
@@ -237,13 +238,13 @@ def store(tmp_path_factory):
 def node(store, monkeypatch):
     for module, name, size in (
         (context, "COMMAND_BYTES_MAX", LIMIT),
-        (execution, "COMMAND_BYTES_MAX", LIMIT),
-        (execution, "ENTRY_BYTES_MAX", LIMIT),
-        (execution, "READ_BYTES_MAX", LIMIT),
-        (passing, "ENTRY_BYTES_MAX", LIMIT),
+        (executor, "COMMAND_BYTES_MAX", LIMIT),
+        (executor, "ENTRY_BYTES_MAX", LIMIT),
+        (executor, "READ_BYTES_MAX", LIMIT),
+        (list_handoff, "ENTRY_BYTES_MAX", LIMIT),
         (budget, "PINNED_BYTES_MAX", LIMIT // 2),
         (keyspace, "PINNED_BYTES_MAX", LIMIT // 2),
-        (elements, "AT_ONCE_BYTES_MAX", LIMIT // 4),
+        (member_rows, "AT_ONCE_BYTES_MAX", LIMIT // 4),
     ):
         monkeypatch.setattr(module, name, size)
     return Node(store)
@@ -401,7 +402,7 @@ def test_what_an_entry_has_written_does_not_refuse_later_reads(node):
 
 
 def test_the_slices_of_a_long_read_share_the_limit(node, monkeypatch):
-    monkeypatch.setattr(long_reads, "SLICE_ELEMENTS", 5)
+    monkeypatch.setattr(sliced_reads, "SLICE_ELEMENTS", 5)
 
     def read_in_turns(commands):
         replies = next(filter(None, (node.read(commands) for _ in range(MANY))))

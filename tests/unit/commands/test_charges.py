@@ -5,9 +5,9 @@
 
 import pytest
 
-from respraft.commands.charges import PENDING_ELEMENTS, spend_more
-from respraft.commands.definition import Args, defined
-from respraft.commands.limits import TRANSACTION_WORK_MAX, WORK_LEVEL
+from respraft.engine.budget import TRANSACTION_WORK_MAX, WORK_LEVEL
+from respraft.engine.costs import PENDING_ELEMENTS, spend_more
+from respraft.engine.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.attack.costly import calls, missing

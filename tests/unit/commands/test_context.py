@@ -6,10 +6,10 @@ from zlib import crc32
 
 import pytest
 
-from respraft.commands.context import Context
-from respraft.commands.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
-from respraft.commands.key_walk import all_keys, random_key, scan_keys
-from respraft.commands.limits import READ_WORK_MAX
+from respraft.engine.budget import READ_WORK_MAX
+from respraft.engine.context import Context
+from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
+from respraft.engine.key_scan import all_keys, random_key, scan_keys
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import (
     INLINE_BYTES_MAX,

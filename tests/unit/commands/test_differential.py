@@ -19,14 +19,15 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.commands.definition import Definition, Kind
-from respraft.commands.documentation import command_docs, command_info
-from respraft.commands.effects import DATABASE_CHANGED
-from respraft.commands.table import KEYSPACE_COMMANDS, CommandTable
+from respraft.commands.registry import KEYSPACE_COMMANDS
+from respraft.engine.definition import Definition, Kind
+from respraft.engine.documentation import command_docs, command_info
+from respraft.engine.effects import DATABASE_CHANGED
+from respraft.engine.table import CommandTable
 from respraft.keyspace.settings import DEFAULTS
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.replies import RESP2, RESP3, encode
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from tests.published import NEWER, valkey_server
 from tests.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace

@@ -2,10 +2,10 @@
 
 import pytest
 
-from respraft.commands.definition import Definition
-from respraft.commands.documentation import command_docs, command_info, syntax
+from respraft.engine.definition import Definition
+from respraft.engine.documentation import command_docs, command_info, syntax
 from respraft.resp.replies import RESP2, RESP3, encode
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 
 
 def defined(name: str) -> Definition:

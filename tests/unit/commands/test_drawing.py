@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from respraft.commands.drawing import draw, draw_positions
+from respraft.engine.sampling import draw, draw_positions
 
 
 @pytest.mark.parametrize("count", [1, 2, 5, 9])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.commands.limits import ENTRY_BYTES_MAX
+from respraft.engine.budget import ENTRY_BYTES_MAX
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.test_machine import LARGE, NOON, Node

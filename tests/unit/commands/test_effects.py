@@ -2,10 +2,10 @@
 
 import pytest
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import ALL_EFFECTS, GENERIC_EVENT, HASH_EVENT
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, HASH_EVENT
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.storage.state_memory import MemoryStateStore
 
 NOON = 1_700_000_000_000

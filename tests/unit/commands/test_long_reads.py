@@ -4,13 +4,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from respraft.columns import ALIKE_MIN
-from respraft.commands import long_reads, sorted_set_ranges
-from respraft.commands.limits import ENTRY_READ_BYTES_MAX, READ_ELEMENT_BYTES
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.slots import slot_of
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands import sorted_set_ranges
+from respraft.commands.cluster import slot_of
+from respraft.commands.registry import lookup
+from respraft.engine import sliced_reads
+from respraft.engine.budget import ENTRY_READ_BYTES_MAX, READ_ELEMENT_BYTES
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.replica.columns import ALIKE_MIN
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -20,7 +21,7 @@ NOON = 1_700_000_000_000
 @pytest.fixture
 def machine() -> Iterator[KeyspaceMachine]:
     with pytest.MonkeyPatch.context() as patch:
-        for module in (long_reads, sorted_set_ranges):
+        for module in (sliced_reads, sorted_set_ranges):
             patch.setattr(module, "SLICE_ELEMENTS", 100)
         machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
         numbers = [b"%03d" % number for number in range(1000)]
@@ -152,6 +153,6 @@ def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> 
     turn(machine, [b"LRANGE", b"list", b"0", b"-1"])
     reads = machine._execution._long_reads
     assert len(reads) == 1
-    for _ in range(long_reads.IDLE_TURNS_MAX + 1):
+    for _ in range(sliced_reads.IDLE_TURNS_MAX + 1):
         turn(machine, [b"LLEN", b"list"])
     assert not reads

@@ -7,30 +7,30 @@ from pathlib import Path
 
 import pytest
 
-from respraft.columns import Columns
-from respraft.commands.context import Context
-from respraft.commands.definition import ALL, FIRST, Definition, Kind
-from respraft.commands.limits import (
+from respraft.commands.registry import lookup
+from respraft.engine.acl_users import AS
+from respraft.engine.budget import (
     COMMAND_BYTES_MAX,
     READ_BYTES_MAX,
     READ_WORK_MAX,
     WORK_LEVEL,
     WRITE_WORK_MAX,
 )
-from respraft.commands.machine import (
+from respraft.engine.context import Context
+from respraft.engine.definition import ALL, FIRST, Definition, Kind
+from respraft.engine.state_machine import (
     EXPIRED_KEYS_BESIDES,
     EXPIRED_KEYS_MAX,
     KeyspaceMachine,
 )
-from respraft.commands.table import lookup
-from respraft.commands.users import AS
 from respraft.keyspace.rows import MAP_BYTES, ROW_OVERHEAD_BYTES
-from respraft.replica.machine import Machine
+from respraft.replica.columns import Columns
+from respraft.replica.state_machine import Machine
 from respraft.resp.errors import ReplyError, too_big
 from respraft.resp.replies import OK, Reply
 from respraft.storage.interface import StorageFailed
-from respraft.storage.pieces import Step
 from respraft.storage.state import RocksStateStore
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore

@@ -8,11 +8,10 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.columns import Columns
-from respraft.commands.context import Context
-from respraft.commands.definition import ALL, Definition, Kind
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.context import Context
+from respraft.engine.definition import ALL, Definition, Kind
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import (
     DATA,
     ELEMENTS,
@@ -24,6 +23,7 @@ from respraft.keyspace.record import (
     index_key,
 )
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
+from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state_memory import MemoryStateStore

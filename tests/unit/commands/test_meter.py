@@ -2,8 +2,8 @@
 
 from itertools import product
 
-from respraft.columns import Columns
-from respraft.commands.meter import Meter
+from respraft.engine.command_stats import Meter
+from respraft.replica.columns import Columns
 
 
 class Clock:

@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.commands.limits import WRITE_WORK_MAX
-from respraft.commands.once import CLIENT_ID_BYTES_MAX, REPLY_BYTES_MAX
-from respraft.keyspace.executed import GENERATION_BYTES_MAX
+from respraft.commands.raft import CLIENT_ID_BYTES_MAX, REPLY_BYTES_MAX
+from respraft.engine.budget import WRITE_WORK_MAX
+from respraft.keyspace.once_replies import GENERATION_BYTES_MAX
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, encode
 from tests.unit.commands.keyspace import Keyspace

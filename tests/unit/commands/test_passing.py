@@ -9,14 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.columns import ALIKE_MIN
-from respraft.commands.definition import Args
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import ALL_EFFECTS, LIST_EVENT
-from respraft.commands.limits import REVISIONS_LEVEL, WORK_LEVEL
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.budget import REVISIONS_LEVEL, WORK_LEVEL
+from respraft.engine.definition import Args
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.lists import CHUNK_BYTES_MAX
+from respraft.replica.columns import ALIKE_MIN
 from respraft.resp.replies import Reply
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.keyspace import NOON_MS

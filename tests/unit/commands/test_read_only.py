@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands.registry import lookup
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.lists import List
 from respraft.keyspace.record import ELEMENTS, refer
 from respraft.keyspace.rows import ReadOnly

@@ -4,10 +4,10 @@ import logging
 
 import pytest
 
-from respraft.commands import scripting
-from respraft.commands.access_rules import User
 from respraft.commands.functions import _encode, _Stored
-from respraft.commands.scripting import SCRIPTS_LEVEL, WRITES
+from respraft.engine import scripting
+from respraft.engine.acl import User
+from respraft.engine.scripting import SCRIPTS_LEVEL, WRITES
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, FlatMap
 from tests.unit.commands.test_transactions import NOON, Session

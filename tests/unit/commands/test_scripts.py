@@ -4,13 +4,13 @@ from hashlib import sha1
 
 import pytest
 
-from respraft.commands import scripting
-from respraft.commands.charges import CODE_BYTES_PER_ELEMENT
-from respraft.commands.limits import REPLIES_LEVEL, WORK_LEVEL
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine import scripting
+from respraft.engine.budget import REPLIES_LEVEL, WORK_LEVEL
+from respraft.engine.costs import CODE_BYTES_PER_ELEMENT
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.test_transactions import NOON, Session
 from tests.unit.scripts.host import run

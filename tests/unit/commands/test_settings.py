@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from respraft.commands.settings import REPLICATED
+from respraft.commands.internal import REPLICATED
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.commands.shortage import LASTS_MS
+from respraft.engine.disk_full import LASTS_MS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace

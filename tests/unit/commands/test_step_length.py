@@ -2,9 +2,9 @@
 
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands.registry import lookup
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
 

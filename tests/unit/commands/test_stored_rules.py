@@ -5,7 +5,7 @@ from typing import Final
 
 import pytest
 
-from respraft.commands.access_rules import (
+from respraft.engine.acl import (
     RULES_LEVEL,
     STORED_LEVEL,
     User,
@@ -14,11 +14,11 @@ from respraft.commands.access_rules import (
     load_user,
     stored_form,
 )
-from respraft.commands.definition import Definition
-from respraft.commands.transactions import encode_transaction
+from respraft.engine.definition import Definition
+from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.keyspace import Keyspace
 
 ODD: Final = (

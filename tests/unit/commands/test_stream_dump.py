@@ -12,7 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.commands.limits import WRITE_WORK_MAX
+from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.listpack import encode_listpack
 from respraft.rdb.primitives import encode_string

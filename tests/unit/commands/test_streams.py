@@ -4,11 +4,11 @@ from typing import cast
 
 import pytest
 
-from respraft.commands.effects import ALL_EFFECTS
-from respraft.commands.limits import WRITE_WORK_MAX
-from respraft.commands.machine import KeyspaceMachine
+from respraft.commands.registry import lookup
 from respraft.commands.stream_reads import read_keys
-from respraft.commands.table import lookup
+from respraft.engine.budget import WRITE_WORK_MAX
+from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Later, NullArray, PairMap, Reply
 from respraft.storage.state_memory import MemoryStateStore

@@ -4,7 +4,7 @@ import tracemalloc
 
 import pytest
 
-from respraft.commands.limits import WRITE_WORK_MAX
+from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import NOON_MS, Keyspace

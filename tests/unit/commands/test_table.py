@@ -4,12 +4,13 @@ from typing import Final
 
 import pytest
 
-from respraft.commands.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
-from respraft.commands.documentation import published
-from respraft.commands.limits import READ_WORK_MAX, WRITE_WORK_MAX
-from respraft.commands.table import CommandTable, lookup
+from respraft.commands.registry import lookup
+from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
+from respraft.engine.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
+from respraft.engine.documentation import published
+from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 
 DEFINITIONS: Final = [
     definition for command in COMMANDS.commands for definition in (command, *command.subcommands.values())

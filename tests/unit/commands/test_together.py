@@ -10,20 +10,20 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.columns import ALIKE_MIN
-from respraft.commands.definition import Args, Definition, Kind
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import ALL_EFFECTS
-from respraft.commands.limits import READ_BYTES_MAX
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands.registry import lookup
+from respraft.engine.budget import READ_BYTES_MAX
+from respraft.engine.definition import Args, Definition, Kind
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import INLINE_BYTES_MAX
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.payload import Body, parse_commands
 from respraft.resp.errors import wrong_type
 from respraft.resp.replies import RESP3, Reply, encode
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 from tests.unit.commands.lines.families import FAMILIES

@@ -2,13 +2,13 @@
 
 import pytest
 
-from respraft.commands.limits import WRITE_WORK_MAX
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import Watched, encode_transaction
+from respraft.commands.registry import lookup
+from respraft.engine.budget import WRITE_WORK_MAX
+from respraft.engine.multi import Watched, encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.lua.interpreter import DEFAULT_LIMITS, Limits
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK
-from respraft.scripts.interpreter import DEFAULT_LIMITS, Limits
 from respraft.storage.state_memory import MemoryStateStore
 
 NOON = 1_700_000_000_000

@@ -7,14 +7,15 @@ import random
 
 import pytest
 
-from respraft.commands import context, execution, passing
-from respraft.commands.calls import by_columns
-from respraft.commands.definition import Kind
-from respraft.commands.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
-from respraft.commands.limits import BYTES_LEVEL
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands import list_handoff
+from respraft.commands.registry import lookup
+from respraft.engine import context, executor
+from respraft.engine.batch import by_columns
+from respraft.engine.budget import BYTES_LEVEL
+from respraft.engine.definition import Kind
+from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import budget, keyspace, rows
 from respraft.resp.replies import RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
@@ -138,10 +139,10 @@ def run_twins(seed, patch):
     rng = random.Random(seed)
     for module, name, value in (
         (context, "COMMAND_BYTES_MAX", command_bytes := rng.choice([60_000, 1 << 20])),
-        (execution, "COMMAND_BYTES_MAX", command_bytes),
-        (execution, "ENTRY_BYTES_MAX", entry_bytes := rng.choice([150_000, 1 << 20])),
-        (passing, "ENTRY_BYTES_MAX", entry_bytes),
-        (execution, "ENTRY_WORK_MAX", rng.choice([300, 100_000])),
+        (executor, "COMMAND_BYTES_MAX", command_bytes),
+        (executor, "ENTRY_BYTES_MAX", entry_bytes := rng.choice([150_000, 1 << 20])),
+        (list_handoff, "ENTRY_BYTES_MAX", entry_bytes),
+        (executor, "ENTRY_WORK_MAX", rng.choice([300, 100_000])),
         (budget, "LARGE_ROW_BYTES", 3000),
         (rows, "LARGE_ROW_BYTES", 3000),
         (rows, "SMALL_ROW_BYTES", rng.choice([0, 256])),

@@ -5,15 +5,15 @@
 
 import pytest
 
-from respraft.columns import Columns
-from respraft.commands.access_rules import RULES_LEVEL, User, changed
-from respraft.commands.definition import Definition, keys_of
-from respraft.commands.key_uses import key_uses
-from respraft.commands.transactions import encode_transaction
-from respraft.commands.users import AS, attributed
+from respraft.engine.acl import RULES_LEVEL, User, changed
+from respraft.engine.acl_users import AS, attributed
+from respraft.engine.definition import Definition, keys_of
+from respraft.engine.key_specs import key_uses
+from respraft.engine.multi import encode_transaction
+from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, OK
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.keyspace import Keyspace
 
 DENIED = "this user has no permissions to"

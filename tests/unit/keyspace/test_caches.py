@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
+from respraft.commands.registry import lookup
+from respraft.engine.multi import encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES
 from respraft.keyspace.rows import end_of
 from respraft.resp.errors import ReplyError

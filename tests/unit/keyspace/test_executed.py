@@ -5,9 +5,9 @@ from typing import Final
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.keyspace.executed import Executed
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.once_replies import Executed
 from respraft.keyspace.rows import undo
 from respraft.storage.state_memory import MemoryStateStore
 

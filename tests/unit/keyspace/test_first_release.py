@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import KEYSPACE
+from respraft.commands.registry import KEYSPACE
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import first_release
 from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
 from respraft.keyspace.record import EXPIRY, RECORDS, VALUES, index_rows, reference_of

@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import elements, hashes
+from respraft.keyspace import hashes, member_rows
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import NEVER
@@ -24,7 +24,7 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
         limits = [
             (hashes, "PACKED_FIELDS_MAX", 6),
             (hashes, "PACKED_AGAIN_MAX", 2),
-            (elements, "MANY", 3),
+            (member_rows, "MANY", 3),
         ]
         super().__init__(Hash, {}, limits)
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.keyspace import key_order
-from respraft.keyspace.key_order import PIECE_KEYS, KeyOrder
+from respraft.keyspace import sorted_keys
+from respraft.keyspace.sorted_keys import PIECE_KEYS, KeyOrder
 
 
 @pytest.mark.parametrize("begin", [0, 1, PIECE_KEYS, 5 * PIECE_KEYS + 1])
@@ -38,7 +38,7 @@ def test_keys_stay_in_order_as_others_come(begin: int) -> None:
 def test_keys_that_come_and_go(begin: set[bytes], steps: list[tuple[bool, bytes]], low: bytes) -> None:
     keys = set(begin)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(key_order, "PIECE_KEYS", 2)
+        patch.setattr(sorted_keys, "PIECE_KEYS", 2)
         order = KeyOrder(keys)
         for comes, key in steps:
             if comes:

@@ -9,15 +9,15 @@ from typing import Any
 import hiredis
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, DELETED_ONE_BY_ONE_MAX, GATHERED_WHILE_BUSY
 from respraft.keyspace.record import DATABASES, EXPIRY, index_deadline, index_placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
-from respraft.storage.pieces import Step
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore

@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import counts, lists
+from respraft.keyspace import lists, rank_index
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
 from respraft.storage.state_memory import MemoryStateStore
@@ -29,9 +29,9 @@ class ListMachine(CollectionMachine[List, list[bytes]]):
             (lists, "CHUNK_ELEMENTS_MIN", 2),
             (lists, "CHUNK_BYTES_MAX", 25),
             (lists, "PACKED_AGAIN_MAX", 2),
-            (counts, "PAGE_PARTS", 3),
-            (counts, "PAGE_PARTS_MAX", 4),
-            (counts, "PAGE_PARTS_MIN", 2),
+            (rank_index, "PAGE_PARTS", 3),
+            (rank_index, "PAGE_PARTS_MAX", 4),
+            (rank_index, "PAGE_PARTS_MIN", 2),
         ]
         super().__init__(List, [], limits)
 
@@ -126,7 +126,7 @@ def test_inserted_elements_stay_in_order_when_chunks_and_pages_divide(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(lists, "CHUNK_BYTES_MAX", 100)
-    monkeypatch.setattr(counts, "PAGE_PARTS_MAX", 4)
+    monkeypatch.setattr(rank_index, "PAGE_PARTS_MAX", 4)
     rng = random.Random(1)
     ours = List(Keyspace(MemoryStateStore()).databases[0], 0, b"")
     model: list[bytes] = []

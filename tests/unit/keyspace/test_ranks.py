@@ -8,10 +8,10 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from respraft.keyspace import counts, ranks
-from respraft.keyspace.changes import StoreWrite
+from respraft.keyspace import rank_index, ranks
 from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks
 from respraft.keyspace.rows import Rows, Tally
+from respraft.keyspace.write_buffer import StoreWrite
 from respraft.storage.state_memory import MemoryStateStore
 
 KEYS = st.binary(min_size=1, max_size=2)
@@ -31,9 +31,9 @@ class RanksMachine(RuleBasedStateMachine):
             (ranks, "PART_ROWS", 3),
             (ranks, "PART_ROWS_MAX", 4),
             (ranks, "PART_ROWS_MIN", 2),
-            (counts, "PAGE_PARTS", 3),
-            (counts, "PAGE_PARTS_MAX", 4),
-            (counts, "PAGE_PARTS_MIN", 2),
+            (rank_index, "PAGE_PARTS", 3),
+            (rank_index, "PAGE_PARTS_MAX", 4),
+            (rank_index, "PAGE_PARTS_MIN", 2),
         ):
             self.patch.setattr(module, name, value)
         self.rows = _rows()

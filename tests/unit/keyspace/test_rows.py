@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from respraft.keyspace.changes import Changes, StoreWrite
 from respraft.keyspace.record import placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of, undo
+from respraft.keyspace.write_buffer import Changes, StoreWrite
 from respraft.storage.state_memory import MemoryStateStore
 
 PREFIX = b"p\xff"

@@ -6,8 +6,8 @@ from bisect import bisect_left, insort
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.keyspace import scores
-from respraft.keyspace.scores import ABSENT, SCORE_BYTES, decode_score, encode_score
+from respraft.keyspace import packed_scores
+from respraft.keyspace.packed_scores import ABSENT, SCORE_BYTES, decode_score, encode_score
 
 SCORES = st.floats(allow_nan=False)
 MEMBERS = st.binary(max_size=3) | st.sampled_from([b"\0\1a", b"a\0\1a\0\1a", b"x" * 300])
@@ -34,21 +34,21 @@ def test_minus_zero_becomes_zero() -> None:
     st.lists(MEMBERS),
 )
 def test_packed_members(steps: list[tuple[bytes, float, bool]], absent: list[bytes]) -> None:
-    packed = scores.pack([])
+    packed = packed_scores.pack([])
     entries: list[bytes] = []
     for member, score, comes in steps:
-        at = scores.find(packed, member)
+        at = packed_scores.find(packed, member)
         old = [entry for entry in entries if entry[SCORE_BYTES:] == member]
         assert (at == ABSENT) == (not old)
         if old:
             assert packed[at : at + SCORE_BYTES] == old[0][:SCORE_BYTES]
-            assert scores.position(packed, at) == bisect_left(entries, old[0])
-            packed = scores.remove(packed, at)
+            assert packed_scores.position(packed, at) == bisect_left(entries, old[0])
+            packed = packed_scores.remove(packed, at)
             entries.remove(old[0])
         if comes:
-            packed = scores.insert(packed, encode_score(score), member)
+            packed = packed_scores.insert(packed, encode_score(score), member)
             insort(entries, encode_score(score) + member)
-        assert scores.unpack(packed) == entries
-        assert scores.pack(entries) == packed
+        assert packed_scores.unpack(packed) == entries
+        assert packed_scores.pack(entries) == packed
     members = {entry[SCORE_BYTES:] for entry in entries}
-    assert all((scores.find(packed, member) == ABSENT) == (member not in members) for member in absent)
+    assert all((packed_scores.find(packed, member) == ABSENT) == (member not in members) for member in absent)

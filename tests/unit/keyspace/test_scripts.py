@@ -8,8 +8,8 @@ import pytest
 
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.scripts import Scripts
-from respraft.storage.pieces import Step
+from respraft.keyspace.script_cache import Scripts
+from respraft.storage.state_batches import Step
 from respraft.storage.state_memory import MemoryStateStore
 
 GENERATION_BYTES_MAX: Final = 10 * ROW_OVERHEAD_BYTES

@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import elements, sets
+from respraft.keyspace import member_rows, sets
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.sets import Set
 from respraft.storage.state_memory import MemoryStateStore
@@ -24,7 +24,7 @@ class SetMachine(CollectionMachine[Set, set[bytes]]):
             (sets, "PACKED_MEMBERS_MAX", 6),
             (sets, "PACKED_AGAIN_MAX", 2),
             (sets, "PACKED_INTEGERS_MAX", 8),
-            (elements, "MANY", 3),
+            (member_rows, "MANY", 3),
         ]
         super().__init__(Set, set(), limits)
 

@@ -10,7 +10,7 @@ from hypothesis.stateful import invariant, rule
 
 from respraft.keyspace import sorted_sets
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.scores import SCORE_BYTES, encode_score
+from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.keyspace.collection import CollectionMachine

@@ -3,9 +3,9 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from respraft.library.adapter import UserMachine, pieces_of
 from respraft.library.errors import CommandError
 from respraft.library.machine import Context, Machine
-from respraft.library.user_machine import UserMachine, pieces_of
 from respraft.storage.state_memory import MemoryStateStore
 
 

@@ -17,11 +17,11 @@ from typing import Any, ClassVar, NamedTuple
 import msgspec
 import pytest
 
+from respraft.library.adapter import UserMachine, pieces_of
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.errors import SnapshotFailed
 from respraft.library.machine import Context, Machine
 from respraft.library.snapshot_store import SnapshotStore
-from respraft.library.user_machine import UserMachine, pieces_of
 from respraft.storage.state_memory import MemoryStateStore
 
 

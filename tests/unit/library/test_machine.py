@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from respraft.commands.documentation import categories, command_docs, command_info, syntax
+from respraft.engine.documentation import categories, command_docs, command_info, syntax
 from respraft.library import machine as machine_module
+from respraft.library.commands import OwnCommand, command, to_reply
 from respraft.library.errors import CommandError
 from respraft.library.machine import Context, Machine
-from respraft.library.own_command import OwnCommand, command, to_reply
 from respraft.resp.replies import OK
 
 NOW = Context(1, 1000, 7)

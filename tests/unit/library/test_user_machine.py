@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import pytest
 
+from respraft.library.adapter import NotDeterministic, UserMachine, pieces_of
+from respraft.library.commands import command
 from respraft.library.errors import CommandError, SnapshotFailed
 from respraft.library.machine import Context, Machine
-from respraft.library.own_command import command
-from respraft.library.user_machine import NotDeterministic, UserMachine, pieces_of
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import PONG
 from respraft.storage.state_memory import MemoryStateStore
@@ -280,6 +280,6 @@ def test_a_command_of_another_version_of_the_machine_is_an_error_reply(words: li
 
 
 def test_long_reads_leave_the_rest_for_the_next_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("respraft.library.user_machine.READS_S_MAX", -1.0)
+    monkeypatch.setattr("respraft.library.adapter.READS_S_MAX", -1.0)
     node = Replicated()
     assert node.machine.read([(0, [b"", b""])] * 3, 0, 0) == [""]

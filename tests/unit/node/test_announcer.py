@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from respraft.config import ClusterConfig
-from respraft.node.announcer import REMIND_S, Announcer
+from respraft.node.status_log import REMIND_S, Announcer
 from respraft.raft.configuration import Member
 from respraft.replica.status import ReplicaStatus
 from tests.unit.peer.support import introduction

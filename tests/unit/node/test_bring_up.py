@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
-from respraft.node.bring_up import STATE_FORMAT, bring_up, check_format
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.node.startup import STATE_FORMAT, bring_up, check_format
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState
 from respraft.replica.applier import META_LEVEL, Applier
-from respraft.replica.origin import Origin
+from respraft.replica.proposer import Origin
 from respraft.replica.status import ReplicaCounters, Samples
 from respraft.storage.interface import StartRefused
 from respraft.storage.state_memory import MemoryStateStore

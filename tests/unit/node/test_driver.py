@@ -6,8 +6,8 @@ from typing import NoReturn
 import msgspec
 import pytest
 
-from respraft.commands.effects import ALL_EFFECTS
 from respraft.config import TICK_MS, RaftConfig
+from respraft.engine.effects import ALL_EFFECTS
 from respraft.node.driver import DRAIN_MS_MAX, TICKS_PER_CALL_MAX, Driver
 from respraft.node.interface import Clocks, EventLoop, Links, LogWriter, States, StatesOwner
 from respraft.raft.message import (
@@ -26,8 +26,8 @@ from respraft.raft.ready import LogWrite, Role
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.gathering import HOLD_MS
-from respraft.replica.machine import Effect
+from respraft.replica.group_commit import HOLD_MS
+from respraft.replica.state_machine import Effect
 from respraft.replica.status import ReplicaMessage
 from tests.unit.replica.cluster import WALL_MS, Cluster
 

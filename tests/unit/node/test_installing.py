@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 from typing import Any
 
-from respraft.node.installing import INSTALL_S, UNSURE_S, Installing
+from respraft.node.snapshots import INSTALL_S, UNSURE_S, Installing
 from respraft.raft.message import Index, NodeId
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
-from respraft.node.states import StateThread
+from respraft.node.snapshots import StateThread
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, NodeId
 from respraft.storage.interface import StorageFailed

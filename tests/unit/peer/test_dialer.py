@@ -6,11 +6,11 @@ import time
 
 import pytest
 
+from respraft.net.limited_log import LimitedLog
+from respraft.net.tls import Outgoing
 from respraft.peer.dialer import Backoff, Dialer
 from respraft.peer.handshake import Dialing
-from respraft.peer.limited_log import LimitedLog
 from respraft.peer.link import SendingLink, Traffic
-from respraft.tls import Outgoing
 from tests.unit.peer.support import (
     SECRET,
     AnyMessage,

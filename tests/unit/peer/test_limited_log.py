@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.peer.limited_log import LINES_PER_MINUTE_MAX, REPEAT_S, LimitedLog
+from respraft.net.limited_log import LINES_PER_MINUTE_MAX, REPEAT_S, LimitedLog
 
 
 class Clock:

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from respraft.raft.configuration import Configuration
-from respraft.raft.electorate import ConfigurationHistory, Electorate
+from respraft.raft.quorum import ConfigurationHistory, Electorate
 from tests.unit.raft.cluster import configuration_of
 
 

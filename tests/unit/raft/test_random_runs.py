@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from respraft.config import RaftConfig
 from respraft.raft.configuration import Member
-from respraft.raft.electorate import Electorate
 from respraft.raft.membership import ChangeRefused
 from respraft.raft.message import (
     Entry,
@@ -26,6 +25,7 @@ from respraft.raft.message import (
     ReadIndexResponse,
     Term,
 )
+from respraft.raft.quorum import Electorate
 from respraft.raft.ready import Ready, Role
 from tests.unit.raft.cluster import TICK_MS, Cluster, Host
 

@@ -9,9 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from respraft.commands.effects import ALL_EFFECTS
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
 from respraft.config import (
     TICK_MS,
     ClientConfig,
@@ -23,6 +21,8 @@ from respraft.config import (
     PeerConfig,
     RaftConfig,
 )
+from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.log_writer import carry_out
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
@@ -32,14 +32,14 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import LogWrite, Role
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_CONFIGURATION, load_applied
-from respraft.replica.changes import Action
+from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.formation import PeerIdentity
-from respraft.replica.gathering import HOLD_MS
-from respraft.replica.lives import nonce_of
-from respraft.replica.machine import Command, Effect
+from respraft.replica.conf_change import Action
+from respraft.replica.group_commit import HOLD_MS
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
+from respraft.replica.rollback_check import nonce_of
+from respraft.replica.state_machine import Command, Effect
 from respraft.replica.status import Identity, ReplicaMessage
 from respraft.storage.state_memory import MemoryStateStore
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log

@@ -1,6 +1,6 @@
 """A batch waits for the clients that were just answered, as long as they come back in time."""
 
-from respraft.replica.gathering import HOLD_MAX_MS, HOLD_MS, HOLD_PER_CLIENT_MS, SKIP_MAX, Gathering
+from respraft.replica.group_commit import HOLD_MAX_MS, HOLD_MS, HOLD_PER_CLIENT_MS, SKIP_MAX, Gathering
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster
 

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from respraft.commands.machine import KeyspaceMachine
+from respraft.engine.state_machine import KeyspaceMachine
 from tests.unit.replica import cluster as clusters
 
 VALUE_BYTES = 1 << 20

@@ -1,7 +1,7 @@
 """Snapshots and changes of the membership at the same time."""
 
-from respraft.replica.admin import ChangeDone
-from respraft.replica.changes import AddMember, RemoveMember
+from respraft.replica.conf_change import AddMember, RemoveMember
+from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import applied, change, linked, member

@@ -6,9 +6,9 @@ from respraft.config import TICK_MS
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import TimeoutNow
 from respraft.raft.ready import Role
-from respraft.replica.admin import INVITATION_MS, ChangeDone, Executor
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.changes import (
+from respraft.replica.bootstrap import PeerIdentity
+from respraft.replica.conf_change import (
     Action,
     AddMember,
     MoveMember,
@@ -17,8 +17,8 @@ from respraft.replica.changes import (
     SetMembers,
     next_id,
 )
-from respraft.replica.formation import PeerIdentity
 from respraft.replica.message import AdminRequest, AdminResponse
+from respraft.replica.reconfiguration import INVITATION_MS, ChangeDone, Executor
 from respraft.replica.session import SessionTable
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node, Sent

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.columns import ALIKE_MIN, COLUMNS_MAX, Columns
+from respraft.replica.columns import ALIKE_MIN, COLUMNS_MAX, Columns
 from respraft.replica.payload import (
     FORM_COLUMNS,
     FORM_PACKED,

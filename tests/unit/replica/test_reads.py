@@ -1,7 +1,7 @@
 """Reads: their order among writes, and when a node can answer them."""
 
-from respraft.commands.limits import READ_BYTES_MAX
 from respraft.config import TICK_MS
+from respraft.engine.budget import READ_BYTES_MAX
 from respraft.raft.message import HeartbeatRequest, HeartbeatResponse, ReadIndexRequest, ReadIndexResponse
 from respraft.replica.answer import Refusal
 from respraft.resp.replies import OK

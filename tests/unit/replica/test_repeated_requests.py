@@ -4,10 +4,10 @@ import pytest
 
 from respraft.raft.configuration import CHANGES_KEPT, Configuration, Member
 from respraft.raft.ready import Role
-from respraft.replica.admin import ANSWERS_MAX, ChangeDone
 from respraft.replica.answer import Refusal
-from respraft.replica.changes import Action, AddMember, MoveMember, RemoveMember, SetMembers
+from respraft.replica.conf_change import Action, AddMember, MoveMember, RemoveMember, SetMembers
 from respraft.replica.message import AdminRequest, AdminResponse
+from respraft.replica.reconfiguration import ANSWERS_MAX, ChangeDone
 from tests.unit.replica.cluster import Cluster, Node, Sent
 
 DONE = ChangeDone(0, "", "")

@@ -7,8 +7,8 @@ from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.answer import Refusal
 from respraft.replica.applier import META_SESSIONS
 from respraft.replica.batch import Batch
-from respraft.replica.changes import AddMember
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.conf_change import AddMember
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.payload import (
     KIND_BATCH,

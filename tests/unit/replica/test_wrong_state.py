@@ -1,6 +1,6 @@
 """A node whose state differs from that of the others: it serves nobody, and goes over to another state."""
 
-from respraft.commands.limits import READ_BYTES_MAX
+from respraft.engine.budget import READ_BYTES_MAX
 from respraft.keyspace.record import RECORDS
 from respraft.raft.message import Index
 from respraft.replica.answer import Refusal

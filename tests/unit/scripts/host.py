@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
+from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, Interpreter
 
 
 class FakeHost:

@@ -4,7 +4,7 @@ from typing import Any
 
 from lupa import lua51
 
-from respraft.scripts.libraries import install
+from respraft.lua.libraries import install
 
 
 class LuaLibraries:

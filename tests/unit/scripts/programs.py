@@ -14,9 +14,9 @@ import subprocess
 import sys
 from typing import NamedTuple
 
+from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import SetReply
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from tests.unit.scripts.host import FakeHost
 
 LIMITS = Limits(work=150_000, memory_bytes=8 << 20, first_try_bytes=4 << 20)

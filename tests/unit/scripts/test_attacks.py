@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from respraft.lua.interpreter import Limits
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import Limits
 from tests.unit.commands.test_transactions import Session
 
 WORK_MAX = 100_000

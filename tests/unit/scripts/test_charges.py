@@ -2,9 +2,9 @@
 
 import pytest
 
-from respraft.commands.scripting import SCRIPTS_LEVEL
+from respraft.engine.scripting import SCRIPTS_LEVEL
+from respraft.lua.interpreter import COMMAND_WORK_MAX, NEW_STATE_UNITS, Interpreter, Limits
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, NEW_STATE_UNITS, Interpreter, Limits
 from tests.unit.commands.test_transactions import Session
 from tests.unit.scripts.host import run
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, Interpreter
+from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter
 from tests.unit.scripts.host import FakeHost, run
 
 LINES = Path(__file__).with_name("counts.txt").read_text(encoding="utf-8").splitlines()

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from respraft.commands.machine import KeyspaceMachine
-from respraft.commands.table import lookup
-from respraft.scripts.interpreter import Limits
+from respraft.commands.registry import lookup
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.lua.interpreter import Limits
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.test_transactions import NOON, Session
 

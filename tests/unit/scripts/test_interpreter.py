@@ -4,6 +4,8 @@ from typing import Any
 
 import pytest
 
+from respraft.lua.interpreter import Interpreter
+from respraft.lua.strings import hash_short
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import (
     NULL_ARRAY,
@@ -16,8 +18,6 @@ from respraft.resp.replies import (
     SimpleString,
     Verbatim,
 )
-from respraft.scripts.interpreter import Interpreter
-from respraft.scripts.strings import hash_short
 from tests.unit.scripts.host import FakeHost, run
 
 INTERPRETER = Interpreter()  # Making one costs more than most scripts. Nothing is left of a run.

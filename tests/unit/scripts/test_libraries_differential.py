@@ -18,8 +18,8 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from respraft.lua.interpreter import Interpreter
 from respraft.resp.replies import RESP2, encode
-from respraft.scripts.interpreter import Interpreter
 from tests.unit.commands.redis_server import RedisServer, reference
 from tests.unit.scripts.host import run
 from tests.unit.scripts.library_lines import CALLS

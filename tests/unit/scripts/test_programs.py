@@ -8,8 +8,8 @@ from contextlib import suppress
 
 import pytest
 
-from respraft.scripts.interpreter import WORK_MAX
-from respraft.scripts.state import ROOM_BYTES, OutOfMemory, State
+from respraft.lua.interpreter import WORK_MAX
+from respraft.lua.state import ROOM_BYTES, OutOfMemory, State
 from tests.unit.scripts.host import FakeHost
 from tests.unit.scripts.programs import REPLIES, compare
 

@@ -2,8 +2,8 @@
 
 import pytest
 
+from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from respraft.resp.errors import ReplyError
-from respraft.scripts.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from tests.unit.scripts.host import FakeHost, run
 
 DEPTH = "local depth = 0 local function f() depth = depth + 1 f() end pcall(f) return depth"

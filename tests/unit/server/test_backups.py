@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from respraft.config import BackupConfig
-from respraft.server.backups import Backups
+from respraft.server.cluster.backup_schedule import Backups
 
 LAST = datetime(2026, 5, 1, 3, 0, 0, tzinfo=UTC)
 

@@ -1,6 +1,6 @@
 """The memory of replies that a client has not read."""
 
-from respraft.server.client_socket import UnreadReplies
+from respraft.server.connections.socket import UnreadReplies
 
 
 def test_a_reply_counts_completely_until_its_last_byte_is_sent() -> None:

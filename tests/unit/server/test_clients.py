@@ -6,39 +6,39 @@ from typing import Any, cast
 
 import pytest
 
-from respraft.columns import ALIKE_MIN
-from respraft.commands.access_rules import User
-from respraft.commands.definition import Definition
-from respraft.commands.scripting import WRITES
-from respraft.commands.transactions import NAME as TRANSACTION
-from respraft.commands.transactions import decode_transaction
 from respraft.config import ClientConfig
-from respraft.peer.limited_log import LimitedLog
+from respraft.engine.acl import User
+from respraft.engine.definition import Definition
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.engine.scripting import WRITES
+from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
+from respraft.replica.columns import ALIKE_MIN
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.machine import Command
+from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.resp.requests import RequestLimits
-from respraft.server.clients import LOCAL_COMMANDS_MAX, ClientConnection
-from respraft.server.deferred import Deferred
-from respraft.server.effects import EffectQueue
-from respraft.server.error_counts import ErrorCounts
-from respraft.server.gate import Gate
-from respraft.server.local import COMMANDS
-from respraft.server.local.view import NO_REPLY, Ask, LocalReply
-from respraft.server.pausing import Pause
-from respraft.server.refusals import refusal_error
-from respraft.server.request_queue import (
+from respraft.server.clients.auth import Gate
+from respraft.server.clients.multi import Transaction
+from respraft.server.clients.pause import Pause
+from respraft.server.clients.tracking import Tracking
+from respraft.server.commands.table import COMMANDS
+from respraft.server.commands.views import NO_REPLY, Ask, LocalReply
+from respraft.server.connections.connection import LOCAL_COMMANDS_MAX, ClientConnection
+from respraft.server.connections.pipeline import (
     ALIKE_MAX,
     BEHIND_WAIT_BYTES_MAX,
     GROUP_COMMANDS_START,
     GROUP_REPLY_BYTES,
     QUEUED_BYTES_MAX,
 )
-from respraft.server.tracking import Tracking
-from respraft.server.transaction import Transaction
-from respraft.server.turns import IN_FLIGHT_COMMANDS_MAX, PASS_STEPS_MAX, STEPS_A_SECOND, Turns
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.refusals import refusal_error
+from respraft.server.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX, PASS_STEPS_MAX, STEPS_A_SECOND, Turns
+from respraft.server.stats.errorstats import ErrorCounts
 from tests.unit.server.local.fakes import (
     FakeTimers,
     make_accounts,

@@ -5,8 +5,8 @@ import logging
 import msgspec
 import pytest
 
-from respraft.server.cluster_events import NOTICE_BYTES_MAX, TOLD_MAX, ClusterEvents
-from respraft.server.event_log import EVENTS_MAX, EventLog
+from respraft.monitoring.cluster_events import NOTICE_BYTES_MAX, TOLD_MAX, ClusterEvents
+from respraft.server.stats.events import EVENTS_MAX, EventLog
 
 NODES = (1, 2, 3)
 

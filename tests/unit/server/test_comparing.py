@@ -6,10 +6,16 @@ from concurrent.futures import Future
 
 import pytest
 
-from respraft.node.bring_up import KEY_OF_FORMAT
+from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY
-from respraft.server.comparing import Verdict, judge, successor
-from respraft.server.digests import ROWS_AT_ONCE, UNREADABLE, Digests
+from respraft.server.cluster.consistency_check import (
+    ROWS_AT_ONCE,
+    UNREADABLE,
+    Digests,
+    Verdict,
+    judge,
+    successor,
+)
 from respraft.storage.interface import StorageFailed
 
 Rows = list[tuple[bytes, bytes]]

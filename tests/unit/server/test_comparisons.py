@@ -10,9 +10,8 @@ from typing import Any, cast
 import msgspec
 import pytest
 
-from respraft import build
-from respraft.server.comparing import KEPT, Comparing, Told
-from respraft.server.digests import UNREADABLE
+from respraft import version as build
+from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, Comparing, Told
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.test_replaced_state import Standin
 

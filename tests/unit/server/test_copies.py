@@ -5,8 +5,8 @@ import pytest
 from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.server.copies import ALL_MS, ASK_MAX_S, ASK_MIN_S, Copies, certain_copies
-from respraft.server.deferred import Deferred
+from respraft.server.cluster.wait_replicas import ALL_MS, ASK_MAX_S, ASK_MIN_S, Copies, certain_copies
+from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.local.fakes import FakeTimers
 
 

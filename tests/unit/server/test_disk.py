@@ -7,7 +7,7 @@ import pytest
 from respraft.config import StorageConfig
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
-from respraft.server.disk import RENEW_S, DiskWatch
+from respraft.server.stats.disk import RENEW_S, DiskWatch
 
 LEAST = 100 << 20
 

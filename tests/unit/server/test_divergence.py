@@ -5,13 +5,13 @@ from functools import partial
 
 import pytest
 
-from respraft.commands.transactions import encode_transaction
+from respraft.engine.multi import encode_transaction
+from respraft.lua.interpreter import Limits
 from respraft.replica import applier
-from respraft.replica.features import FEATURE_LEVEL
+from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.resp.replies import RESP3, encode
-from respraft.scripts.interpreter import Limits
-from respraft.server.divergence import PATIENCE_S, Divergence
+from respraft.server.cluster.fingerprint_check import PATIENCE_S, Divergence
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.test_replaced_state import Standin
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Sequence
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import DATABASE_CHANGED, GENERIC_EVENT, LIST_EVENT, STRING_EVENT
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT, LIST_EVENT, STRING_EVENT
 from respraft.node.interface import EffectReceiver
-from respraft.server.effects import PORTION, QUEUED_MAX, EffectQueue
+from respraft.server.runtime.effect_queue import PORTION, QUEUED_MAX, EffectQueue
 
 
 def effect(kind: int = GENERIC_EVENT, event: str = "del") -> KeyEffect:

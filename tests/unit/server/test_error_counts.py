@@ -2,7 +2,7 @@
 
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode_all
-from respraft.server.error_counts import CODES_MAX, ErrorCounts
+from respraft.server.stats.errorstats import CODES_MAX, ErrorCounts
 
 
 def counted(*replies: Reply) -> ErrorCounts:

@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from respraft.server.event_log import EVENTS_MAX, REPEAT_MS, TEXT_CHARACTERS_MAX, EventLog
+from respraft.server.stats.events import EVENTS_MAX, REPEAT_MS, TEXT_CHARACTERS_MAX, EventLog
 from tests.unit.server.local.fakes import FakeServer
 
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from respraft.commands.access_rules import User
+from respraft.engine.acl import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
-from respraft.server.deferred import Deferred
-from respraft.server.everywhere import WAIT_S, Everywhere, client_id
-from respraft.server.local import client_list
-from respraft.server.local.client_list import run_for_others
+from respraft.server.cluster.fanout import WAIT_S, Everywhere, client_id
+from respraft.server.commands import client
+from respraft.server.commands.client import run_for_others
+from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.local.fakes import FakeClient, FakeServer, FakeTimers
 
 
@@ -80,7 +80,7 @@ def test_list_shows_the_clients_of_all_nodes() -> None:
 
 
 def test_a_long_list_comes_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(client_list, "PART_BYTES", 1)
+    monkeypatch.setattr(client, "PART_BYTES", 1)
     assert len(set(Cluster().ids(b"CLIENT LIST"))) == 9
 
 

@@ -1,8 +1,8 @@
 """The commands of a family together, as Prometheus gets them."""
 
-from respraft.commands.meter import Usage
-from respraft.server.families import Families, histogram
-from respraft.server.local import COMMANDS
+from respraft.engine.command_stats import Usage
+from respraft.monitoring.collector import Families, histogram
+from respraft.server.commands.table import COMMANDS
 
 
 def usage(calls: int, us: int) -> Usage:

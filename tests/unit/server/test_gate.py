@@ -11,25 +11,30 @@ from typing import cast
 
 import pytest
 
-from respraft import build
-from respraft.commands.definition import Definition
+from respraft import version
 from respraft.config import Config
+from respraft.engine.definition import Definition
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.machine import Command
+from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.server.accounts import LOGGED_BYTES_MAX
-from respraft.server.clients import NAME_BYTES_MAX, ClientConnection
-from respraft.server.connections import Connections
-from respraft.server.gate import COMMANDS_MAX, DENIED_COMMANDS_MAX, INPUT_BYTES_MAX, OUTPUT_BYTES_MAX
-from respraft.server.local import COMMANDS, execute
-from respraft.server.local.view import LocalReply
+from respraft.server.clients.auth import (
+    COMMANDS_MAX,
+    DENIED_COMMANDS_MAX,
+    INPUT_BYTES_MAX,
+    LOGGED_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+)
+from respraft.server.commands.table import COMMANDS, execute
+from respraft.server.commands.views import LocalReply
+from respraft.server.connections.connection import NAME_BYTES_MAX, ClientConnection
+from respraft.server.connections.registry import Connections
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.redis_server import RedisServer
 from tests.unit.server.local.fakes import CONFIG, FakeServer, make_effects
 
 pytestmark = pytest.mark.skipif(
-    build.kind() == "compiled", reason="the server of these tests is a subclass of a compiled class"
+    version.kind() == "compiled", reason="the server of these tests is a subclass of a compiled class"
 )
 
 NOAUTH = b"-NOAUTH Authentication required.\r\n"

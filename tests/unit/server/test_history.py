@@ -5,14 +5,14 @@ from unittest.mock import patch
 
 import pytest
 
-from respraft.commands.access_rules import User, changed
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
+from respraft.engine.acl import User, changed
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
-from respraft.server import history as module
-from respraft.server.effects import EffectQueue
-from respraft.server.history import History
+from respraft.server.pubsub import change_feed as module
+from respraft.server.pubsub.change_feed import History
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import FakeClient
 

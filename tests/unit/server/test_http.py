@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from respraft.config import HttpConfig
-from respraft.server.http import (
+from respraft.monitoring.http import (
     CONNECTIONS_MAX,
     HEAD_BYTES_MAX,
     METRICS_PER_SECOND_MAX,

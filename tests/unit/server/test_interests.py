@@ -2,11 +2,11 @@
 
 import pytest
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import LIST_EVENT, STRING_EVENT
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import LIST_EVENT, STRING_EVENT
 from respraft.raft.message import NOBODY, NodeId
-from respraft.server.effects import EffectQueue
-from respraft.server.interests import Interests
+from respraft.server.cluster.commit_hints import Interests
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.test_effects import Listener
 
 

@@ -2,11 +2,10 @@
 
 import pytest
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import EXPIRED_EVENT, HASH_EVENT, SETTINGS_CHANGED, STRING_EVENT
 from respraft.config import KEY_EVENT_LETTERS, ClientConfig
-from respraft.server.effects import EffectQueue
-from respraft.server.key_events import (
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import EXPIRED_EVENT, HASH_EVENT, SETTINGS_CHANGED, STRING_EVENT
+from respraft.server.pubsub.keyspace_notifications import (
     FORMS,
     KINDS,
     SETTING,
@@ -15,6 +14,7 @@ from respraft.server.key_events import (
     present_setting,
     to_number,
 )
+from respraft.server.runtime.effect_queue import EffectQueue
 
 
 class Server:

@@ -2,9 +2,9 @@
 
 import pytest
 
-from respraft.commands.large import KEYS_MAX
 from respraft.config import ClientConfig
-from respraft.server.large_collections import FORGET_S, LargeCollectionWatch
+from respraft.engine.key_stats import KEYS_MAX
+from respraft.monitoring.large_keys import FORGET_S, LargeCollectionWatch
 from tests.unit.commands.keyspace import Keyspace
 
 NAMES = [b"member-%d" % number for number in range(600)]

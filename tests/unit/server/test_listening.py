@@ -5,7 +5,7 @@ import socket
 
 import uvloop
 
-from respraft.server.listening import HANDLES, IDLE_S, Listener
+from respraft.net.listener import HANDLES, IDLE_S, Listener
 from tests.process.ports import LOOPBACK, free_ports
 
 

@@ -6,13 +6,13 @@ from typing import Final
 
 import pytest
 
-from respraft.server.memory import MMAP_BYTES
+from respraft.server.stats.memory import MMAP_BYTES
 
 PIECES: Final = 64
 
 CHILD: Final = f"""
 import resource
-from respraft.server.memory import limit_allocator
+from respraft.server.stats.memory import limit_allocator
 
 def resident():
     with open("/proc/self/statm") as file:

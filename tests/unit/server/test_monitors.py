@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from respraft.server.local import COMMANDS
-from respraft.server.monitors import SHOWN_BYTES_MAX, Monitors
+from respraft.server.commands.table import COMMANDS
+from respraft.server.stats.monitor import SHOWN_BYTES_MAX, Monitors
 from tests.unit.server.local.fakes import CONFIG, make_slow_readers
 
 

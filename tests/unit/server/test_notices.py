@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from respraft.raft.message import NodeId
-from respraft.server import neighbours as module
-from respraft.server.neighbours import (
+from respraft.server.pubsub import remote_subscribers as module
+from respraft.server.pubsub.remote_subscribers import (
     CHANNEL,
     NAME_BYTES,
     NAME_BYTES_MAX,
@@ -15,7 +15,7 @@ from respraft.server.neighbours import (
     Name,
     Neighbours,
 )
-from respraft.server.notices import Notices
+from respraft.server.runtime.bus import Notices
 
 
 def pair(names: list[Name]) -> tuple[Neighbours, list[bytes]]:

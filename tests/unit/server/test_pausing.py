@@ -2,11 +2,11 @@
 
 import pytest
 
-from respraft.commands.definition import Definition
+from respraft.engine.definition import Definition
 from respraft.resp.errors import ReplyError
-from respraft.server.local import COMMANDS
-from respraft.server.pausing import Pause
-from respraft.server.transaction import Transaction
+from respraft.server.clients.multi import Transaction
+from respraft.server.clients.pause import Pause
+from respraft.server.commands.table import COMMANDS
 from tests.unit.server.local.fakes import FakeTimers
 
 

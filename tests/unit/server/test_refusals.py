@@ -4,9 +4,9 @@ import pytest
 
 from respraft.raft.membership import ChangeInProgress, ChangeRefused, IdUsed, QuorumAtRisk
 from respraft.raft.message import NOBODY
-from respraft.replica.admin import ChangeDone
-from respraft.replica.changes import Unreachable
-from respraft.server.refusals import change_error
+from respraft.replica.conf_change import Unreachable
+from respraft.replica.reconfiguration import ChangeDone
+from respraft.server.runtime.refusals import change_error
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from typing import Any, cast
 import msgspec
 
 from respraft.replica.answer import Refusal
-from respraft.replica.changes import AddMember, RemoveMember
+from respraft.replica.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
-from respraft.server.comparing import Comparing, Told
+from respraft.server.cluster.consistency_check import Comparing, Told
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
 from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import member

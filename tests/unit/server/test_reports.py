@@ -5,9 +5,9 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from respraft.diagnosis import SILENT, STOPPED, UP, NodeView
+from respraft.monitoring.node_reports import FRESH_S, NODES_MAX, REPORTS_BYTES_MAX, Report, Reports, node_of
 from respraft.peer.interface import PeerStatus
-from respraft.server.reports import FRESH_S, NODES_MAX, REPORTS_BYTES_MAX, Report, Reports, node_of
+from respraft.server.stats.diagnosis import SILENT, STOPPED, UP, NodeView
 from tests.unit.server.local.fakes import STATUS, member
 
 MEMBERS = [member(1), member(2), member(3)]

@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.commands.meter import Meter
+from respraft.engine.command_stats import Meter
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.requests import RequestLimits, RequestParser
-from respraft.server.local import COMMANDS
-from respraft.server.request_queue import (
+from respraft.server.commands.table import COMMANDS
+from respraft.server.connections.pipeline import (
     GROUP_COMMANDS_START,
     PARSE_STEPS_MAX,
     PIECE_BYTES,

@@ -1,6 +1,6 @@
 """SLOWLOG: what it keeps of a slow command."""
 
-from respraft.commands.transactions import encode_transaction
+from respraft.engine.multi import encode_transaction
 from tests.unit.server.local.fakes import make_slow_log
 
 

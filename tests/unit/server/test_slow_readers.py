@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from respraft.server.slow_readers import SlowReaders
+from respraft.server.runtime.output_limits import SlowReaders
 from tests.unit.server.local.fakes import CONFIG, FakeClient, FakeTimers
 
 

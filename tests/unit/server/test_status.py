@@ -2,7 +2,7 @@
 
 from respraft.config import TICK_MS
 from respraft.raft.ready import Role
-from respraft.server.status import readiness
+from respraft.server.stats.status import readiness
 from tests.unit.replica.cluster import Cluster
 
 

@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
-from respraft import metrics
 from respraft.config import ClientConfig
+from respraft.monitoring.cluster_events import ClusterEvents
+from respraft.monitoring.node_reports import Reports
+from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
 from respraft.resp.replies import OK
-from respraft.server.cluster_events import ClusterEvents
-from respraft.server.effects import EffectQueue
-from respraft.server.event_log import EventLog
-from respraft.server.gate import Gate
-from respraft.server.local import COMMANDS
-from respraft.server.reports import Reports
-from respraft.server.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
+from respraft.server.clients.auth import Gate
+from respraft.server.commands.table import COMMANDS
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.stats import metrics
+from respraft.server.stats.events import EventLog
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import STATUS, make_accounts, member
 

@@ -5,15 +5,15 @@ from unittest.mock import patch
 
 import pytest
 
-from respraft.commands.effect import Message
-from respraft.commands.effects import MESSAGE, PLACE_BITS
+from respraft.engine.effect_types import Message
+from respraft.engine.effects import MESSAGE, PLACE_BITS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, encode
-from respraft.server import patterns
-from respraft.server import subscriptions as module
-from respraft.server.deferred import Deferred
-from respraft.server.effects import EffectQueue
-from respraft.server.subscriptions import Subscriptions
+from respraft.server.pubsub import patterns
+from respraft.server.pubsub import subscriptions as module
+from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.local.fakes import FakeClient, FakeServer, make_slow_readers
 
 

@@ -5,15 +5,15 @@ from unittest.mock import patch
 
 import pytest
 
-from respraft.commands.effect import KeyEffect
-from respraft.commands.effects import STRING_EVENT
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import STRING_EVENT
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Push, encode
-from respraft.server import tracking as module
-from respraft.server.effects import EffectQueue
-from respraft.server.local import COMMANDS
+from respraft.server.clients import tracking as module
+from respraft.server.commands.table import COMMANDS
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.local.fakes import FakeClient, FakeServer
 
 

@@ -2,13 +2,13 @@
 
 from unittest.mock import patch
 
-from respraft.commands.access_rules import User
-from respraft.commands.table import lookup
+from respraft.commands.registry import lookup
+from respraft.engine.acl import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED
-from respraft.server import transaction as module
-from respraft.server.local import transactions
-from respraft.server.transaction import WATCHED_BYTES_MAX, Transaction
+from respraft.server.clients import multi as module
+from respraft.server.clients.multi import WATCHED_BYTES_MAX, Transaction
+from respraft.server.commands import multi
 from tests.unit.server.local.fakes import FakeServer
 
 
@@ -26,7 +26,7 @@ def test_a_transaction_with_too_many_words_is_refused() -> None:
 
 def test_a_connection_cannot_watch_any_number_of_keys() -> None:
     server = FakeServer()
-    with patch.object(transactions, "WATCHED_MAX", 2):
+    with patch.object(multi, "WATCHED_MAX", 2):
         assert str(server.run(b"WATCH a b c")) == (
             "ERR too many watched keys: at most 2. Send UNWATCH, or EXEC"
         )

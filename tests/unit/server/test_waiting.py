@@ -8,23 +8,20 @@ from typing import cast
 
 import pytest
 
-from respraft.commands.access_rules import User
-from respraft.commands.stocks import Stocks
-from respraft.commands.table import lookup
-from respraft.commands.transactions import encode_transaction
-from respraft.node.answering import give
+from respraft.commands.registry import lookup
+from respraft.engine.acl import User
+from respraft.engine.multi import encode_transaction
+from respraft.engine.ready_keys import Stocks
+from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, PairMap, is_nil
-from respraft.server.deferred import Deferred
-from respraft.server.effects import EffectQueue
-from respraft.server.refusals import refusal_error
-from respraft.server.waiter import KEY_BYTES
-from respraft.server.waiting import (
+from respraft.server.clients.blocking import (
     BARRIER_PAUSE_S,
     BARRIERS_AT_ONCE,
     CHECK_S,
+    KEY_BYTES,
     KEYS_BYTES_MAX,
     KEYS_MAX,
     PORTION_MAX,
@@ -33,6 +30,9 @@ from respraft.server.waiting import (
     TRIES_MAX,
     WaitingRoom,
 )
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.refusals import refusal_error
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.local.fakes import FakeClient, FakeTimers
 

@@ -7,13 +7,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.commands.effects import PLACE_BITS
-from respraft.commands.limits import REVISIONS_LEVEL
-from respraft.commands.transactions import Watched, encode_transaction
+from respraft.engine.budget import REVISIONS_LEVEL
+from respraft.engine.effects import PLACE_BITS
+from respraft.engine.multi import Watched, encode_transaction
 from respraft.resp.replies import NULL_ARRAY, OK
-from respraft.server.effects import EffectQueue
-from respraft.server.transaction import Watch
-from respraft.server.watching import STEPS_MAX, AbsentKeys
+from respraft.server.clients.multi import Watch
+from respraft.server.clients.watch import STEPS_MAX, AbsentKeys
+from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES
 from tests.unit.commands.lines.words import KEY_NAMES

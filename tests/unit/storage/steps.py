@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
-from respraft.storage.pieces import Step
+from respraft.storage.state_batches import Step
 
 
 def step_of(puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> Step:

@@ -16,7 +16,7 @@ from respraft.raft.message import Entry
 from respraft.raft.ready import HardState
 from respraft.storage.interface import LogDamaged
 from respraft.storage.log import open_log
-from respraft.storage.mark import Mark, read_mark
+from respraft.storage.log_mark import Mark, read_mark
 from respraft.storage.rocksdb import find_recycled_record
 from respraft.testing import content, entries
 from tests.unit.storage.log_samples import CLUSTER, NODE, filled_directory

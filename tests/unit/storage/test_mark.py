@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from respraft.storage.mark import MARK_BYTES, Mark, MarkUnreadable, read_mark
+from respraft.storage.log_mark import MARK_BYTES, Mark, MarkUnreadable, read_mark
 
 
 def test_a_new_mark_is_zero(tmp_path: Path) -> None:

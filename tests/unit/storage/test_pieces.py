@@ -1,6 +1,6 @@
 """A large write in pieces contains all rows, between setting and deleting the mark."""
 
-from respraft.storage.pieces import BYTES_AT_ONCE, HALF_WAY, Step, in_pieces
+from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, Step, in_pieces
 
 
 def test_the_first_piece_sets_the_mark_and_the_last_one_deletes_it() -> None:

@@ -14,8 +14,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.pieces import Block, Step
 from respraft.storage.state import RocksStateStore
+from respraft.storage.state_batches import Block, Step
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore

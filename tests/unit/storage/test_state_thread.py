@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from respraft.storage.interface import StorageFailed
-from respraft.storage.pieces import Block, Step
+from respraft.storage.state_batches import Block, Step
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from tests.unit.storage.by_hand import ByHand

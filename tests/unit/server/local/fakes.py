@@ -8,27 +8,35 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
-from respraft.commands.access_rules import User
-from respraft.commands.definition import Definition
-from respraft.commands.meter import Meter, Usage
-from respraft.commands.scripting import ScriptUsage
-from respraft.commands.table import CommandTable
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
+from respraft.engine.acl import User
+from respraft.engine.command_stats import Meter, Usage
+from respraft.engine.definition import Definition
+from respraft.engine.scripting import ScriptUsage
+from respraft.engine.table import CommandTable
 from respraft.raft.ready import Role
-from respraft.replica.admin import ChangeDone
-from respraft.replica.changes import Action
+from respraft.replica.conf_change import Action
+from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
-from respraft.server.accounts import Accounts
-from respraft.server.deferred import Deferred
-from respraft.server.downloads import Downloads, Snapshots
-from respraft.server.effects import EffectQueue
-from respraft.server.error_counts import ErrorCounts
-from respraft.server.event_log import EventLog
-from respraft.server.history import History
-from respraft.server.local import COMMANDS, execute
-from respraft.server.local.lately import Lately
-from respraft.server.local.status import (
+from respraft.server.clients.auth import Accounts
+from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.tracking import Tracking, TrackingTable
+from respraft.server.cluster.backup_source import Downloads, Snapshots
+from respraft.server.commands.table import COMMANDS, execute
+from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply
+from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.output_limits import SlowReaders
+from respraft.server.runtime.scheduler import LongWork, Turns
+from respraft.server.stats.errorstats import ErrorCounts
+from respraft.server.stats.events import EventLog
+from respraft.server.stats.monitor import Monitors
+from respraft.server.stats.rates import Lately
+from respraft.server.stats.slowlog import SlowLog
+from respraft.server.stats.status import (
     Counters,
     DatabaseSize,
     MemberStatus,
@@ -36,14 +44,6 @@ from respraft.server.local.status import (
     NodeStatus,
     SnapshotStatus,
 )
-from respraft.server.local.view import Ask, ClientView, LocalReply, NoReply
-from respraft.server.monitors import Monitors
-from respraft.server.slow_log import SlowLog
-from respraft.server.slow_readers import SlowReaders
-from respraft.server.subscriptions import Subscriptions
-from respraft.server.tracking import Tracking, TrackingTable
-from respraft.server.transaction import Transaction, Watch
-from respraft.server.turns import LongWork, Turns
 from tests.unit.commands.keyspace import Keyspace
 
 CONFIG = Config(

@@ -3,9 +3,9 @@
 import pytest
 
 from respraft.resp.replies import OK, Verbatim
-from respraft.server.local.client import NAME_BYTES_MAX
-from respraft.server.local.view import NO_REPLY
-from respraft.server.transaction import Transaction
+from respraft.server.clients.multi import Transaction
+from respraft.server.commands.client import NAME_BYTES_MAX
+from respraft.server.commands.views import NO_REPLY
 from tests.unit.server.local.fakes import FakeServer
 
 

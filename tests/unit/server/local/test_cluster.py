@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from respraft.raft.configuration import Member
-from respraft.replica.changes import AddMember, MoveMember, PromoteMember, RemoveMember
+from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.server.deferred import Deferred
+from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.local.fakes import STATUS, FakeServer, member
 
 

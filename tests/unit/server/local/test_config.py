@@ -8,14 +8,14 @@ from typing import Final
 
 import pytest
 
-from respraft.commands.settings import REPLICATED
+from respraft.commands.internal import REPLICATED
 from respraft.keyspace.settings import DEFAULTS
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
 from respraft.resp.replies import encode
-from respraft.server.history import SETTING
-from respraft.server.key_events import SETTING as KEY_EVENTS
-from respraft.server.local.view import Ask
+from respraft.server.commands.views import Ask
+from respraft.server.pubsub.change_feed import SETTING
+from respraft.server.pubsub.keyspace_notifications import SETTING as KEY_EVENTS
 from tests.unit.commands.redis_server import RedisServer
 from tests.unit.server.local.fakes import STATUS, FakeServer
 

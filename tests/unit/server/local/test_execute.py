@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.server.local import COMMANDS
+from respraft.server.commands.table import COMMANDS
 from tests.unit.server.local.fakes import FakeServer
 
 

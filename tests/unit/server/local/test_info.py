@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from respraft.resp.replies import RESP3, Verbatim
-from respraft.server.local.status import Counters, NodeState
+from respraft.server.stats.status import Counters, NodeState
 from tests.unit.server.local.fakes import STATUS, FakeServer
 
 SECTIONS = [

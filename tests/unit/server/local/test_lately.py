@@ -1,7 +1,7 @@
 """The rates in INFO."""
 
-from respraft.server.local.lately import Lately
-from respraft.server.local.status import Counters
+from respraft.server.stats.rates import Lately
+from respraft.server.stats.status import Counters
 
 
 def test_the_last_period_counts() -> None:

@@ -2,13 +2,13 @@
 
 from itertools import count
 
-from respraft.commands.meter import Meter
+from respraft.engine.command_stats import Meter
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from respraft.server.local.transactions import LOCAL_REPLY_BYTES_MAX
-from respraft.server.local.view import Ask, LocalReply
-from respraft.server.slow_log import SlowLog
-from respraft.server.transaction import Transaction
+from respraft.server.clients.multi import Transaction
+from respraft.server.commands.multi import LOCAL_REPLY_BYTES_MAX
+from respraft.server.commands.views import Ask, LocalReply
+from respraft.server.stats.slowlog import SlowLog
 from tests.unit.server.local.fakes import CONFIG, FakeServer
 
 

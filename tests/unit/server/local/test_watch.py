@@ -4,7 +4,7 @@ import pytest
 
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push
-from respraft.server.local.view import Ask
+from respraft.server.commands.views import Ask
 from tests.unit.server.local.fakes import FakeServer
 
 

@@ -1,0 +1,115 @@
+"""Make a new cluster from the state of an old one.
+
+The new cluster has one member, this node, and all data: keys, deadlines, users, scripts, functions, settings,
+and the results of RAFT.ONCE. Members and sessions of the old cluster are gone. The new cluster has another
+*origin* (`raft/configuration.py`), so nodes of the old cluster cannot join it by mistake.
+
+**Revisions go on rising.** Clients use them as fencing tokens, and the old cluster may have given out higher
+ones after the backup. So the new log begins with a gap, which is larger than what the old cluster can have
+written.
+
+**The other listed members join by themselves.** The node finds a note in its data directory when it starts,
+and adds them as soon as they are there (`server/cluster/after_restore.py`).
+"""
+
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from respraft.config import Config, ConfigError, MemberConfig, parse_address
+from respraft.raft.configuration import Configuration, Member
+from respraft.raft.message import SnapshotPoint
+from respraft.raft.ready import HardState
+from respraft.replica.applier import (
+    META_APPLIED,
+    META_CONFIGURATION,
+    META_SESSIONS,
+    decode_applied,
+    encode_applied,
+)
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.directory import new_file
+from respraft.storage.interface import LogStore
+from respraft.storage.state_interface import StateStore
+
+ENTRIES_PER_SECOND_MAX: Final = 10_000
+"""More entries than a cluster writes in a second: each one is a turn of a node."""
+
+GAP_MIN: Final = 1_000_000
+"""For clocks that differ."""
+
+FIRST_TERM: Final = 1
+
+NOTE: Final = "new-cluster.json"
+
+
+class Founder(msgspec.Struct, frozen=True):
+    """The node that founds the cluster."""
+
+    id: int
+    peer: str
+    client: str
+
+
+def founder(config: Config) -> Founder:
+    """Return the node of a configuration. Raises ConfigError if other nodes could not reach its addresses."""
+    for member in config.cluster.members:
+        if member.id == config.node.id:
+            return Founder(member.id, member.peer, member.client)
+    addresses = []
+    for section, part in (("peer", config.peer), ("client", config.client)):
+        address = part.advertise or part.listen
+        if parse_address(address)[0] in ("0.0.0.0", "::"):
+            raise ConfigError(
+                f"{section}.listen is {address}, which other nodes cannot connect to. Set {section}.advertise"
+            )
+        addresses.append(address)
+    return Founder(config.node.id or 1, *addresses)
+
+
+def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> None:
+    """Make a state the beginning of a new cluster.
+
+    Args:
+        log: The new log of the node, which is empty.
+        store: The state. It is durable when this function returns, and the caller closes it.
+        number: The number of the state's directory, at least 2.
+        node: The only member.
+    """
+    index, _, time_ms = decode_applied(store.get(META_PREFIX + META_APPLIED))
+    silent_s = max(0.0, time.time() - time_ms / 1000)
+    point = SnapshotPoint(index + GAP_MIN + int(silent_s * ENTRIES_PER_SECOND_MAX), FIRST_TERM, time_ms)
+    incarnation = log.identity().incarnation
+    member = Member(node.id, node.peer, node.client, incarnation, voter=True)
+    store.write(
+        {
+            META_PREFIX + META_APPLIED: encode_applied(*msgspec.structs.astuple(point)),
+            META_PREFIX + META_CONFIGURATION: Configuration((member,), origin=incarnation).encode(),
+            META_PREFIX + META_SESSIONS: None,
+        }
+    )
+    store.flush()
+    log.install(HardState(term=FIRST_TERM, commit=point.index), point, number)
+
+
+def note_others(data_dir: Path, members: tuple[MemberConfig, ...], node: Founder) -> None:
+    """Note which nodes the founder has to add. Raises OSError."""
+    others = [Founder(member.id, member.peer, member.client) for member in members if member.id != node.id]
+    if others:
+        with new_file(data_dir / NOTE) as file:
+            file.write(msgspec.json.encode(others))
+
+
+def noted(data_dir: Path) -> list[Founder]:
+    """Return the nodes that the founder still has to add."""
+    try:
+        return msgspec.json.decode((data_dir / NOTE).read_bytes(), type=list[Founder])
+    except FileNotFoundError:
+        return []
+
+
+def forget_note(data_dir: Path) -> None:
+    """Remove the note, because all nodes are members."""
+    (data_dir / NOTE).unlink()

@@ -1,0 +1,1 @@
+"""The `respraft` program and its subcommands."""

@@ -1,0 +1,284 @@
+"""The command line: `respraft server`, `cluster`, `repair`, `recover` and `skip`, and those of
+`data.py` and `inspection.py`.
+
+This module parses the arguments and calls other modules. It imports them only for the command that needs
+them, so that `--version` does not load RocksDB.
+
+Exit codes:
+
+    0   the command ended normally
+    1   the command failed
+    2   the arguments, the configuration, an address or the data directory is wrong; stderr says what to do
+    60  the node was stuck in a command, and its watchdog has ended it
+    70  internal error
+    74  the disk failed
+"""
+
+import argparse
+import logging
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from respraft import version as build
+from respraft.cli import data, inspection
+from respraft.config import Config, ConfigError, parse_address
+from respraft.config.loader import load
+from respraft.config.secrets import others_can_read
+from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.logs import log_to_stderr
+from respraft.node.preflight import check_certificates, check_data_dir, check_listeners, exposures
+
+DEFAULT_NODES: Final = 3
+DEFAULT_PORT: Final = 7001
+DEFAULT_DIRECTORY: Final = Path("data")
+
+_LOG: Final = logging.getLogger("respraft.cli")
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run one command, and return the exit code of the process."""
+    arguments = make_parser().parse_args(argv)
+    try:
+        if arguments.command == "server":
+            return _server(arguments.config)
+        if arguments.command == "repair":
+            return _repair(arguments)
+        if arguments.command == "recover":
+            return _recover(arguments)
+        if arguments.command == "skip":
+            return _skip(arguments)
+        if arguments.command == "completion":
+            return _completion(arguments.shell)
+        if "look" in arguments:
+            return inspection.run(arguments)
+        if "run" in arguments:
+            return data.run(arguments)
+        return _cluster(arguments)
+    except ConfigError as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_WRONG
+    except KeyboardInterrupt:
+        return EXIT_FAILED
+
+
+def make_parser() -> argparse.ArgumentParser:
+    """Return the parser of the program. The manual page and the shells' completion are made from it."""
+    parser = argparse.ArgumentParser(
+        prog="respraft", description="A consensus server that speaks the Redis protocol."
+    )
+    version = f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
+    parser.add_argument("--version", action="version", version=version)
+    commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+
+    server = commands.add_parser("server", help="run one node", description="Run one node until SIGTERM.")
+    server.add_argument(
+        "--config",
+        type=Path,
+        required=True,
+        metavar="FILE",
+        help="configuration of the node; conf/respraft.toml explains the keys",
+    )
+
+    cluster = commands.add_parser(
+        "cluster",
+        help="run a cluster on this machine, for tests",
+        description="Run a cluster on this machine until Ctrl-C. The data is kept for the next start. "
+        "Node i serves clients on PORT+i-1, peers on PORT+100+i-1 and HTTP on PORT+200+i-1.",
+    )
+    cluster.add_argument(
+        "--nodes", type=int, default=DEFAULT_NODES, metavar="N", help="1 to 7 (default: %(default)s)"
+    )
+    cluster.add_argument(
+        "--port", type=int, default=DEFAULT_PORT, help="client port of node 1 (default: %(default)s)"
+    )
+    cluster.add_argument(
+        "--dir",
+        type=Path,
+        default=DEFAULT_DIRECTORY,
+        dest="directory",
+        help="node i keeps its files in DIR/node-i (default: %(default)s)",
+    )
+    _add_rescue_parsers(commands)
+    inspection.add_parsers(commands)
+    data.add_parsers(commands)
+    completion = commands.add_parser(
+        "completion",
+        help="print a script with which a shell completes words",
+        description="Print a script for the Tab key of a shell. For bash, put this line into ~/.bashrc: "
+        'eval "$(respraft completion bash)". For zsh, put the same line into ~/.zshrc, with zsh '
+        "in place of bash. For fish, "
+        "put this line into ~/.config/fish/config.fish: respraft completion fish | source",
+    )
+    completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="the shell that you use")
+    return parser
+
+
+def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the commands that work on the data directory of a stopped node."""
+    repair = commands.add_parser(
+        "repair",
+        help="let a node that lost data join its cluster again",
+        description="Move the data of a stopped node aside, and prepare its directory. At the next start, "
+        "the node joins its cluster as a new member with the same addresses. This needs a majority of the "
+        "other nodes.",
+    )
+    repair.add_argument(
+        "--rejoin", action="store_true", required=True, help="required; other repairs do not exist"
+    )
+    repair.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    repair.add_argument(
+        "--contact",
+        action="append",
+        default=[],
+        dest="contacts",
+        metavar="HOST:PORT",
+        help="client address of a member, in addition to those in the file; may be repeated",
+    )
+    repair.add_argument(
+        "--even-if-whole", action="store_true", dest="insist", help="do it even if the data is not damaged"
+    )
+    recover = commands.add_parser(
+        "recover",
+        help="make a cluster of one node when the majority is lost for ever",
+        description="Make a stopped node the only member of a new cluster with its data. Writes may be lost. "
+        "The command says which, and asks first.",
+    )
+    recover.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    recover.add_argument("--yes", action="store_true", help="do not ask")
+    skip = commands.add_parser(
+        "skip",
+        help="drop a log entry that crashes or hangs every node",
+        description="Drop the commands of one log entry on a stopped node. Run this on every member before "
+        "you start any of them. The last line in the log of a node names index and term. The command lists "
+        "what it drops, and asks first.",
+    )
+    skip.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
+    skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
+    skip.add_argument("--yes", action="store_true", help="do not ask")
+
+
+def _completion(shell: str) -> int:
+    from respraft.cli.completion import script
+
+    print(script(make_parser(), shell))
+    return 0
+
+
+def _recover(arguments: argparse.Namespace) -> int:
+    config = load(arguments.config)
+    check_data_dir(config)
+    from respraft.cli.recover import RecoverRefused, look, recover
+    from respraft.storage.interface import StartRefused, StorageFailed
+
+    try:
+        survivor = look(config)
+        print(survivor.report())
+        if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
+            return EXIT_FAILED
+        print(f"\n{recover(config)}")
+    except (RecoverRefused, StartRefused) as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_WRONG
+    except (StorageFailed, OSError) as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_STORAGE_FAILED
+    return 0
+
+
+def _skip(arguments: argparse.Namespace) -> int:
+    config = load(arguments.config)
+    from respraft.cli.skip import SkipRefused, look, skip
+    from respraft.storage.interface import StartRefused, StorageFailed
+
+    try:
+        poison = look(config, arguments.index, arguments.term)
+        if not poison.lines:
+            print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
+            return 0
+        print(poison.report())
+        if not (arguments.yes or _confirms("the index of the entry", str(arguments.index))):
+            return EXIT_FAILED
+        print(f"\n{skip(config, arguments.index, arguments.term)}")
+    except (SkipRefused, StartRefused) as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_WRONG
+    except (StorageFailed, OSError) as error:
+        print(f"respraft: {error}. Run this command again", file=sys.stderr)
+        return EXIT_STORAGE_FAILED
+    return 0
+
+
+def _confirms(what: str, answer: str) -> bool:
+    """Ask the operator to type `answer`."""
+    print(f"\nTo continue, type {what}: ", end="", flush=True)
+    confirmed = sys.stdin.readline().strip() == answer
+    if not confirmed:
+        print("Nothing was changed.")
+    return confirmed
+
+
+def _repair(arguments: argparse.Namespace) -> int:
+    config = load(arguments.config)
+    for contact in arguments.contacts:
+        parse_address(contact)
+    check_data_dir(config)
+    from respraft.cli.repair import RepairRefused, rejoin
+    from respraft.storage.interface import StartRefused, StorageFailed
+
+    try:
+        print(rejoin(config, contacts=arguments.contacts, insist=arguments.insist))
+    except (RepairRefused, StartRefused) as error:
+        print(f"respraft: {error}", file=sys.stderr)
+        return EXIT_WRONG
+    except (StorageFailed, OSError) as error:
+        print(f"respraft: {error}. The repair is not complete. Run this command again", file=sys.stderr)
+        return EXIT_STORAGE_FAILED
+    return 0
+
+
+def _server(config_path: Path) -> int:
+    config = load(config_path)
+    check_data_dir(config)
+    check_listeners(config)
+    check_certificates(config)
+    log_to_stderr()
+    for warning in config.warnings:
+        _LOG.warning("%s", warning)
+    _warn_of_exposure(config, config_path)
+    _warn_of_slow_python()
+    from respraft.cli.server import serve
+
+    return serve(config)
+
+
+def _cluster(arguments: argparse.Namespace) -> int:
+    from respraft.cli.cluster import Plan, run
+
+    return run(Plan(nodes=arguments.nodes, port=arguments.port, directory=arguments.directory))
+
+
+def _warn_of_exposure(config: Config, config_path: Path) -> None:
+    for exposure in exposures(config):
+        _LOG.warning("%s", exposure)
+    secrets = [
+        (config.client.requirepass, config.client.requirepass_file),
+        (config.cluster.secret, config.cluster.secret_file),
+    ]
+    for path in {Path(file or config_path) for secret, file in secrets if secret}:
+        if others_can_read(path):
+            _LOG.warning(
+                "every user of this machine can read the secret in %s. Run `chmod 600 %s`", path, path
+            )
+
+
+def _warn_of_slow_python() -> None:
+    if build.optimised() is False:
+        _LOG.warning(
+            "this Python (%s) was built without profile-guided optimisation. This makes respraft about 17 %% "
+            "slower. Use a Python that was built with --enable-optimizations, for example from Debian, "
+            "Ubuntu, uv or the official Docker image",
+            sys.executable,
+        )

@@ -1,0 +1,182 @@
+"""`respraft repair --rejoin`: move a node's data aside, and let the node come back as a new member.
+
+This is for a node that refuses to start because its data is damaged or incomplete. With such data it could
+help to elect a leader that lacks acknowledged writes. The other nodes have all acknowledged writes, so this
+node can start again with an empty directory. It keeps its addresses, gets a new id from the cluster, and
+becomes a voter when it has caught up. Nothing is deleted.
+
+    respraft repair     moves log, mark and states to set-aside-TIME/, and leaves instructions for the next
+    start respraft server     asks a member to replace the old id by this node ──> learner ──> voter
+
+The configuration file stays as it is. Its `node.id` is the old id, and the directory says so.
+
+A node with intact data is refused unless the operator insists: if another copy is lost at the same time, this
+one may hold the only copy of some writes.
+"""
+
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from respraft.config import Config
+from respraft.raft.configuration import Configuration, Member
+from respraft.replica.applier import META_CONFIGURATION
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.directory import DataDirectory
+from respraft.storage.interface import LogDamaged, StartRefused, StorageFailed, WrongDirectory
+from respraft.storage.log import open_log
+from respraft.storage.log_check import check_log, is_new
+from respraft.storage.log_head import identity_at_start
+from respraft.storage.log_options import log_options
+from respraft.storage.rejoin import Rejoin, is_given_up, read_rejoin, set_aside, write_rejoin
+from respraft.storage.rocksdb import is_damaged
+from respraft.storage.state import RocksStateStore, state_options
+from respraft.storage.state_directory import STATES
+
+_READ_BYTES: Final = 8 << 20
+"""Memory for reading an old state."""
+
+
+class RepairRefused(Exception):
+    """The repair would be wrong. Nothing was changed. The message says why, and what to do."""
+
+
+def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False) -> str:
+    """Prepare the data directory of a stopped node for its return. Return a message for the operator.
+
+    Args:
+        config: The configuration of this node.
+        contacts: Client addresses of members, in addition to those that the configuration and the data name.
+        insist: Continue even if the data is intact.
+
+    Raises:
+        RepairRefused: The data is intact, or no other member is known.
+        StartRefused: Another process uses the directory, or it belongs to another node.
+        StorageFailed, OSError: The disk failed. Run the repair again; it continues.
+    """
+    data_dir = config.node.data_dir
+    directory = DataDirectory(data_dir)
+    try:
+        note = read_rejoin(data_dir)
+        prepared = note is not None and _is_prepared(directory, config)
+        if note is None and not insist and not _is_unusable(directory, config):
+            raise RepairRefused(
+                f"the data in {data_dir} is intact: start this node with `respraft server`. To replace the "
+                "data nevertheless, add --even-if-whole"
+            )
+        note = _note(config, contacts, note)
+        write_rejoin(data_dir, note)
+        if not prepared and (moved := set_aside(data_dir)) is not None:
+            note = msgspec.structs.replace(note, set_aside=str(moved))
+            write_rejoin(data_dir, note)
+    finally:
+        directory.close()
+    if not prepared:
+        open_log(data_dir, 0, config.cluster.id, replaces=config.node.id).close()
+    return _report(config, note)
+
+
+def _is_prepared(directory: DataDirectory, config: Config) -> bool:
+    """Return whether an earlier repair has prepared the directory, and the node has not joined since."""
+    try:
+        if is_new(directory):
+            return False
+        found, _ = check_log(directory)
+    except (StartRefused, StorageFailed):
+        return False
+    return found.identity.replaces == config.node.id and found.head.last_index == 0
+
+
+def _is_unusable(directory: DataDirectory, config: Config) -> bool:
+    """Return whether the node cannot start with its data. Raises RepairRefused for another node's data."""
+    try:
+        if is_new(directory) or is_given_up(directory.path):
+            return True
+        found, _ = check_log(directory)
+    except LogDamaged:
+        return True
+    if not found.identity.start_counter:
+        return True
+    try:
+        identity_at_start(
+            found.identity, config.node.id, config.cluster.id, place=f"data directory {directory.path}"
+        )
+    except WrongDirectory as error:
+        raise RepairRefused(str(error)) from error
+    if not found.head.last_index:
+        return True  # The node was started with a new disk. The other nodes refuse it.
+    if is_damaged(directory.raft, log_options()):
+        return True
+    state = directory.path / STATES / str(found.head.state_number)
+    if _is_state_unusable(state, found.head.first_index > 1):
+        return True
+    return state.exists() and is_damaged(state, state_options(_READ_BYTES, _READ_BYTES))
+
+
+def _is_state_unusable(path: Path, needed: bool) -> bool:
+    """Return whether the state cannot be read, or is missing although the log does not contain all of it."""
+    if not path.exists():
+        return needed
+    try:
+        store = _open_state(path)
+        try:
+            return needed and store.get(META_PREFIX + META_CONFIGURATION) is None
+        finally:
+            store.close()
+    except (StartRefused, StorageFailed):
+        return True
+
+
+def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rejoin:
+    """Return the instructions for the next start. Raises RepairRefused if no other member is known."""
+    old_members = _old_members(config.node.data_dir)
+    known = [(member.id, member.peer, member.client) for member in config.cluster.members]
+    known += [(member.id, member.peer, member.client) for member in old_members]
+    peer = config.peer.advertise or config.peer.listen
+    client = config.client.advertise or config.client.listen
+    for node_id, its_peer, its_client in known:
+        if node_id == config.node.id:
+            peer, client = its_peer, its_client
+            break
+    found = list(contacts) + [its_client for _, its_peer, its_client in known if its_peer != peer]
+    if before is not None:
+        found += before.contacts
+    found = [address for address in dict.fromkeys(found) if address and address != client]
+    if not found:
+        raise RepairRefused(
+            "no other member of the cluster is known: neither cluster.members in the configuration nor the "
+            "old data names one. Name a running member with --contact HOST:PORT, where it serves clients"
+        )
+    return Rejoin(config.node.id, peer, client, found, before.set_aside if before is not None else "")
+
+
+def _old_members(data_dir: Path) -> tuple[Member, ...]:
+    """Return the members of the cluster as of the newest state that can be read."""
+    states = sorted((data_dir / STATES).glob("[0-9]*"), key=lambda path: path.name.zfill(20), reverse=True)
+    for path in states:
+        with contextlib.suppress(StartRefused, StorageFailed, msgspec.DecodeError):
+            store = _open_state(path)
+            try:
+                configuration = store.get(META_PREFIX + META_CONFIGURATION)
+            finally:
+                store.close()
+            if configuration is not None:
+                return Configuration.decode(configuration).members
+    return ()
+
+
+def _open_state(path: Path) -> RocksStateStore:
+    return RocksStateStore(path, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES)
+
+
+def _report(config: Config, note: Rejoin) -> str:
+    where = f"Its data was moved to {note.set_aside}. Nothing was deleted.\n" if note.set_aside else ""
+    return (
+        f"This node is ready to come back as a new member at the same addresses: {note.peer} for nodes, "
+        f"{note.client} for clients.\n{where}"
+        "Next: start it with `respraft server --config FILE`, with the same file. It asks "
+        f"{' or '.join(note.contacts)} for a new id, and catches up. RAFT.STATUS shows its progress."
+    )

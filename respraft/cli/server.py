@@ -1,0 +1,203 @@
+"""The process of `respraft server`: one node with its ports, until SIGTERM or SIGINT.
+
+Start: open and check the data directory, then listen for peers, clients and HTTP.
+Stop: hand leadership over, accept no new clients, answer the commands in flight, flush the state, close the
+log.
+"""
+
+import asyncio
+import contextlib
+import locale
+import logging
+import signal
+import sys
+import time
+from collections.abc import Callable, Coroutine, Iterator
+from functools import partial
+from typing import Any, Final
+
+import uvloop
+
+from respraft import version
+from respraft.backup.new_cluster import noted
+from respraft.commands.registry import lookup
+from respraft.config import Config
+from respraft.engine.command_stats import Meter
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
+from respraft.lua.arithmetic import fingerprint
+from respraft.monitoring.collector import Figures
+from respraft.monitoring.http import HttpServer
+from respraft.monitoring.status_page import page_of
+from respraft.node.fatal import start_status, storage_advice
+from respraft.node.node import ConsensusNode
+from respraft.node.preflight import not_usable
+from respraft.server.cluster import join
+from respraft.server.cluster.after_restore import regroup
+from respraft.server.cluster.backup_schedule import Backups
+from respraft.server.commands.table import COMMANDS
+from respraft.server.runtime import supervision
+from respraft.server.server import Server
+from respraft.server.stats import metrics
+from respraft.server.stats.disk import DiskWatch
+from respraft.server.stats.events import EventLog
+from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
+from respraft.server.stats.status import readiness
+from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.state_interface import StateStore
+
+SWITCH_INTERVAL_S: Final = 0.0005
+"""How long a thread may run while another one waits for the interpreter. With Python's default of 5 ms, the
+event loop would delay the thread that writes the log by up to 5 ms."""
+
+DRAIN_S: Final = 5.0
+"""How long a stopping node waits for the commands in flight."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+def serve(config: Config) -> int:
+    """Run a node until SIGTERM or SIGINT; return the process's exit status."""
+    limit_allocator()
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    locale.setlocale(locale.LC_ALL, "C")  # What Lua takes for a letter must be the same on all nodes.
+    events = EventLog()
+    events.begin()
+    try:
+        own = join.configured(config)
+        with (
+            contextlib.closing(ConsensusNode(own, partial(_keyspace, own))) as node,
+            asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+        ):
+            node.arithmetic = fingerprint()
+            note = join.note_of(node)
+            come_back = partial(join.rejoin, node, note, config) if note is not None else None
+            return runner.run(_run(own, node, come_back, events))
+    except StartRefused as error:
+        _log.critical("%s", error)
+        return EXIT_WRONG
+    except StorageFailed as error:
+        _log.critical("%s. %s", error, storage_advice(error))
+        return start_status(error)
+    except OSError as error:
+        _log.critical("%s", error)
+        return EXIT_FAILED
+
+
+def _keyspace(config: Config, store: StateStore) -> KeyspaceMachine:
+    return KeyspaceMachine(
+        store,
+        lookup=lookup,
+        meter=Meter(time.perf_counter),
+        read_bytes_max=config.storage.row_cache_bytes,
+        changed_bytes_max=config.storage.state_write_buffer_bytes,
+    )
+
+
+async def _run(
+    config: Config,
+    node: ConsensusNode[KeyspaceMachine],
+    come_back: Callable[[], Coroutine[Any, Any, None]] | None,
+    events: EventLog,
+) -> int:
+    loop = asyncio.get_running_loop()
+    stop = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
+        undo.push_async_callback(node.stop)
+        server = await _start(config, node, undo, stop.set, events)
+        _log.info(
+            "respraft %s: node %d of cluster %s serves clients on %s",
+            version.VERSION,
+            node.node_id,
+            node.cluster_id or "(none yet)",
+            config.client.listen,
+        )
+        if come_back is not None:
+            coming_back = asyncio.create_task(come_back())
+            undo.callback(coming_back.cancel)
+        if others := noted(config.node.data_dir):
+            regrouping = asyncio.create_task(regroup(node, server.cluster, others))
+            undo.callback(regrouping.cancel)
+        await stop.wait()
+        _log.info("stopping")
+        await node.hand_over()
+        await server.drain(DRAIN_S)
+    _log.info("stopped. All acknowledged writes are on disk")
+    return EXIT_OK
+
+
+async def _start(
+    config: Config,
+    node: ConsensusNode[KeyspaceMachine],
+    undo: contextlib.AsyncExitStack,
+    stop: Callable[[], None],
+    events: EventLog,
+) -> Server:
+    """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
+
+    `stop` begins to stop the process.
+    """
+    with _naming("peer.listen", config.peer.listen):
+        await node.listen()
+    server = Server(node, table=COMMANDS, keyspace=node.machine, stop=stop, events=events)
+    page = page_of(server)
+    with _naming("client.listen", config.client.listen):
+        await server.listen(config.client.listen)
+    http = HttpServer(
+        live=lambda: (True, "alive"),
+        ready=lambda: readiness(node.replica),
+        metrics=metrics.render,
+        page=page if config.http.status_page else None,
+    )
+    undo.push_async_callback(http.close)
+    with _naming("http.listen", config.http.listen):
+        await http.start(config.http, node.certificates)
+    disk = DiskWatch(
+        config.node.data_dir,
+        config.storage,
+        node_id=lambda: node.node_id,
+        submit=node.submit,
+        is_short=node.machine.is_short,
+        write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
+    )
+    watching = asyncio.create_task(disk.run())
+    undo.callback(watching.cancel)
+    reporting = asyncio.create_task(page.run())
+    undo.callback(reporting.cancel)
+    if config.backup.directory:
+        backups = Backups(
+            config.backup,
+            snapshots=node.states,
+            bytes_per_second=config.peer.snapshot_bytes_per_second,
+            name=lambda: (node.cluster_id, node.node_id),
+            is_ready=lambda: readiness(node.replica)[0],
+        )
+        saving = asyncio.create_task(backups.run())
+        undo.callback(saving.cancel)
+    figures = Figures(server)
+    metrics.before_render.append(figures.update)
+    node.watch = figures.collect
+    record = undo.enter_context(supervision.shared(node.machine.activity, config.node.data_dir))
+    if config.node.watchdog_s:
+        undo.enter_context(supervision.watched(record, config.node.watchdog_s))
+    node.start()
+    if server.comparing is not None:
+        comparing = asyncio.create_task(server.comparing.run())
+        undo.callback(server.comparing.close)
+        undo.callback(comparing.cancel)
+    if server.divergence is not None:
+        undo.callback(asyncio.create_task(server.divergence.run()).cancel)
+    quiet_garbage_collector()
+    metrics.watch_garbage_collector()
+    return server
+
+
+@contextlib.contextmanager
+def _naming(key: str, address: str) -> Iterator[None]:
+    """Refuse the start if an address cannot be used. Name the key in the configuration, and a remedy."""
+    try:
+        yield
+    except OSError as error:
+        raise StartRefused(not_usable(key, address, error)) from error

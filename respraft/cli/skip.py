@@ -1,0 +1,152 @@
+"""`respraft skip`: drop the commands of a log entry that crashes or hangs every node.
+
+The command replaces the entry in the log of a stopped node by an empty batch. Index, term, time, session and
+sequence stay. So the session goes on, and the next start applies the entry without effect.
+
+Raft cannot see the difference between the two forms of the entry, so every member that has the entry needs
+the same change. A member that lacks the entry gets the empty one from the leader.
+"""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from respraft.config import Config
+from respraft.engine.acl_users import original
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.replica.applier import META_APPLIED, decode_applied
+from respraft.replica.payload import EMPTY, KIND_BATCH, UnknownPayload, parse_commands, read_header
+from respraft.replica.state_machine import META_PREFIX, Command
+from respraft.resp.quoting import quote
+from respraft.storage.directory import new_file
+from respraft.storage.log import RocksLog, open_log
+from respraft.storage.state_files import read_stopped
+
+LINE_CHARACTERS_MAX: Final = 200
+"""Of a command on the terminal. The file has the whole command."""
+
+
+class SkipRefused(Exception):
+    """The entry cannot be skipped on this node. Nothing was changed. The message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Poison:
+    """An entry that is to be skipped."""
+
+    entry: Entry
+    lines: list[str]
+    """Its commands, as redis-cli reads them."""
+
+    def report(self) -> str:
+        """Return what an operator must know to decide."""
+        entry = self.entry
+        moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(entry.time_ms / 1000))
+        shown = [
+            line if len(line) <= LINE_CHARACTERS_MAX else f"{line[:LINE_CHARACTERS_MAX]} ..."
+            for line in self.lines
+        ]
+        return (
+            f"Entry {entry.index} of term {entry.term}, from {moment}, has these commands:\n\n"
+            + "".join([f"    {line}\n" for line in shown])
+            + "\nAll of them will be DROPPED. They may have been acknowledged, if some node has applied them."
+        )
+
+
+def look(config: Config, index: int, term: int) -> Poison:
+    """Return an entry in the log of a stopped node. It has no commands if it was skipped already.
+
+    Raises:
+        SkipRefused: The log has no such entry, or the node has applied it.
+        StartRefused, StorageFailed: The data directory cannot be used.
+    """
+    with closing(_open(config)) as log:
+        return _look(config, log, index, term)
+
+
+def skip(config: Config, index: int, term: int) -> str:
+    """Save the commands of an entry in a file, and drop them from the log. Return a message for the operator.
+
+    Raises:
+        SkipRefused, StartRefused, StorageFailed: See `look`.
+        OSError: The file cannot be written. The log is unchanged.
+    """
+    path = config.node.data_dir / f"skipped-{index}.txt"
+    with closing(_open(config)) as log:
+        poison = _look(config, log, index, term)
+        with new_file(path) as file:
+            file.writelines(f"{line}\n".encode("ascii") for line in poison.lines)
+        _, session, sequence = read_header(poison.entry.payload)
+        log.replace_payload(index, EMPTY.payload(session, sequence))
+    return (
+        f"This node skips entry {index}. The commands are saved in {path}, in the form that redis-cli "
+        "reads.\nNext: run the same command on every other member, and start the nodes only after that. A "
+        "member on which you cannot run it now must not start with its data: run `respraft repair --rejoin "
+        "--even-if-whole` there first."
+    )
+
+
+def _open(config: Config) -> RocksLog:
+    if not (config.node.data_dir / "raft").is_dir():
+        raise SkipRefused(
+            f"{config.node.data_dir} has no Raft log. Check node.data_dir, and the working directory if the "
+            "path is relative. Nothing was changed"
+        )
+    return open_log(config.node.data_dir, config.node.id, config.cluster.id)
+
+
+def _look(config: Config, log: RocksLog, index: int, term: int) -> Poison:
+    stored = read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_APPLIED)
+    if index <= max(decode_applied(stored)[0], log.first_index() - 1):
+        raise SkipRefused(
+            f"this node has applied entry {index}, so it cannot skip it. Check the index in the last line of "
+            "the node's log. If other members skip this entry, run `respraft repair --rejoin "
+            "--even-if-whole` here. Nothing was changed"
+        )
+    if index > log.last_index() or log.term(index) != term:
+        found = (
+            f"it ends at entry {log.last_index()}"
+            if index > log.last_index()
+            else f"its entry {index} has term {log.term(index)}"
+        )
+        raise SkipRefused(
+            f"the log of this node has no entry {index} of term {term}: {found}. Check both numbers. If they "
+            "are right, this node needs nothing: it gets the empty entry from the leader. Nothing was changed"
+        )
+    [entry] = log.entries(index, index + 1, 0)
+    try:
+        if entry.kind == KIND_CONFIGURATION or read_header(entry.payload)[0] != KIND_BATCH:
+            raise UnknownPayload("it has no commands of clients")
+        commands, databases = parse_commands(entry.payload)
+    except UnknownPayload as error:
+        reason = error if entry.payload else "it is empty"
+        raise SkipRefused(f"entry {index} cannot be skipped: {reason}. Nothing was changed") from error
+    return Poison(entry, _lines(_as_sent(commands, databases or [0] * len(commands))))
+
+
+def _as_sent(commands: Sequence[Command], databases: Sequence[int]) -> Iterator[tuple[int, Command]]:
+    """Yield commands as their clients have sent them, each with its database."""
+    for database, args in zip(databases, commands, strict=True):
+        if args[0] == TRANSACTION:
+            transaction = decode_transaction(args)
+            databases_inside = transaction.databases or [database]
+            yield databases_inside[0], [b"MULTI"]
+            yield from _as_sent(transaction.commands, transaction.databases)
+            yield databases_inside[-1], [b"EXEC"]
+        else:
+            yield database, original(args)
+
+
+def _lines(commands: Iterator[tuple[int, Command]]) -> list[str]:
+    lines = []
+    selected = 0
+    for database, args in commands:
+        if database != selected:
+            selected = database
+            lines.append(quote([b"SELECT", b"%d" % database]).decode("ascii"))
+        lines.append(quote(args).decode("ascii"))
+    return lines

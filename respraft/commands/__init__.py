@@ -1,0 +1,1 @@
+"""What each replicated command does, by Redis command group. `registry.py` lists the modules."""

@@ -1,0 +1,146 @@
+"""EVAL, EVALSHA and SCRIPT: Lua scripts.
+
+A script runs when its log entry is applied, on every node. `respraft/lua/` makes sure that it ends, and
+that it does the same everywhere. What a script has changed stays if it fails, as in Redis. If it reaches a
+limit, all of that is undone.
+
+EVAL does not say whether a script writes. A script that has not done so lately runs without a log entry, as a
+read does. If it wants to write then, it ends, and runs again from the log. So does a script that asks for a
+random number or the time.
+
+Scripts are kept by the SHA-1 of their text, on every node. So EVALSHA works everywhere, also after a restart.
+Those of EVAL are forgotten after many others (`keyspace/script_cache.py`).
+"""
+
+from hashlib import sha1
+from typing import Final
+
+from respraft.engine.context import Context
+from respraft.engine.costs import LONG_CODE_BYTES, spend_on_code
+from respraft.engine.definition import (
+    ALLOW_BUSY,
+    CALLS,
+    LOADING,
+    MOVABLE_KEYS,
+    NO_MANDATORY_KEYS,
+    NO_SCRIPT,
+    READONLY,
+    SKIP_MONITOR,
+    STALE,
+    Args,
+    Kind,
+    command,
+    counted,
+)
+from respraft.engine.documentation import help_reply
+from respraft.engine.scripting import Scripting, number_of_keys
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import OK, Reply
+
+_FLAGS: Final = NO_SCRIPT | STALE | SKIP_MONITOR | NO_MANDATORY_KEYS | MOVABLE_KEYS
+
+_HELP: Final = (
+    "DEBUG (YES|SYNC|NO)",
+    "    Set the debug mode for subsequent scripts executed.",
+    "EXISTS <sha1> [<sha1> ...]",
+    "    Return information about the existence of the scripts in the script cache.",
+    "FLUSH [ASYNC|SYNC]",
+    "    Flush the Lua scripts cache. Very dangerous on replicas.",
+    "    When called without the optional mode argument, the behavior is determined",
+    "    by the lazyfree-lazy-user-flush configuration directive. Valid modes are:",
+    "    * ASYNC: Asynchronously flush the scripts cache.",
+    "    * SYNC: Synchronously flush the scripts cache.",
+    "KILL",
+    "    Kill the currently executing Lua script.",
+    "LOAD <script>",
+    "    Load a script into the scripts cache without executing it.",
+)
+
+
+def _spend_if_new(ctx: Context, text: bytes) -> bytes:
+    """Count the work for compiling a script that is not kept; return its SHA-1."""
+    name = _name_of(text)
+    if len(text) <= LONG_CODE_BYTES and ctx.scripting.scripts.get(name) is None:
+        spend_on_code(ctx, text)
+    return name
+
+
+def _name_of(text: bytes) -> bytes:
+    return sha1(text, usedforsecurity=False).hexdigest().encode()
+
+
+@command("EVAL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
+def eval_(ctx: Context, args: Args) -> Reply:
+    """Run a script, and keep it for EVALSHA."""
+    number_of_keys(args)
+    text = args[1]
+    scripting: Scripting = ctx.scripting
+    name = _spend_if_new(ctx, text)
+    scripting.interpreter.compile(text)
+    if ctx.revision:
+        scripting.scripts.note(name, text, ctx.revision)
+    elif scripting.scripts.get(name) is None:
+        return scripting.needs_log(args)
+    return scripting.run(args, text)
+
+
+@command("EVALSHA", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
+def evalsha(ctx: Context, args: Args) -> Reply:
+    """Run a script that is kept."""
+    scripting: Scripting = ctx.scripting
+    return scripting.run(args, scripting.text_of(args[1]))
+
+
+@command("EVAL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
+def eval_ro(ctx: Context, args: Args) -> Reply:
+    """Run a script that only reads, on this node."""
+    _spend_if_new(ctx, args[1])
+    scripting: Scripting = ctx.scripting
+    return scripting.run(args, args[1], must_read=True)
+
+
+@command("EVALSHA_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
+def evalsha_ro(ctx: Context, args: Args) -> Reply:
+    """Run a script that is kept and only reads, on this node."""
+    scripting: Scripting = ctx.scripting
+    return scripting.run(args, scripting.text_of(args[1]), must_read=True)
+
+
+@command("SCRIPT|LOAD", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.WRITE)
+def load(ctx: Context, args: Args) -> Reply:
+    """Keep a script without running it; return its SHA-1."""
+    text = args[2]
+    spend_on_code(ctx, text)
+    ctx.scripting.interpreter.compile(text)
+    name = _name_of(text)
+    if not ctx.scripting.scripts.load(name, text, ctx.revision):
+        raise ReplyError("ERR", "the scripts of SCRIPT LOAD take too much space. SCRIPT FLUSH deletes them")
+    return name
+
+
+@command("SCRIPT|EXISTS", arity=-3, flags=NO_SCRIPT, kind=Kind.READ)
+def exists(ctx: Context, args: Args) -> Reply:
+    """Tell for each SHA-1 whether such a script is kept."""
+    ctx.spend(len(args))
+    return [int(ctx.scripting.scripts.get(name.lower()) is not None) for name in args[2:]]
+
+
+@command("SCRIPT|FLUSH", arity=-2, flags=NO_SCRIPT, kind=Kind.WRITE)
+def flush(ctx: Context, args: Args) -> Reply:
+    """Delete all scripts that are kept."""
+    if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
+        raise ReplyError("ERR", "SCRIPT FLUSH only support SYNC|ASYNC option")
+    ctx.scripting.scripts.clear()
+    return OK
+
+
+@command("SCRIPT|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ)
+def kill(_ctx: Context, _args: Args) -> Reply:
+    """Refuse, because scripts end by themselves. One node alone must not stop a script of the log."""
+    raise ReplyError("NOTBUSY", "No scripts in execution right now.")
+
+
+@command("SCRIPT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
+def help_(_ctx: Context, _args: Args) -> Reply:
+    """Return help."""
+    return help_reply("SCRIPT", _HELP)

@@ -1,0 +1,266 @@
+"""Deadlines of the fields of hashes: HEXPIRE, HTTL, HPERSIST and the rest, with the replies of Valkey 9.
+
+Redis has most of these commands since 7.4, with other error texts. A field is gone once the time has reached
+its deadline.
+"""
+
+from typing import Final
+
+from respraft.commands.expiry import (
+    NO_EXPIRY,
+    NO_KEY,
+    TIME_UNITS,
+    TimeUnit,
+    holds,
+    parse_conditions,
+    parse_options,
+    to_seconds,
+)
+from respraft.engine.context import Context
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.effects import HASH_EVENT
+from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.keyspace.hashes import Hash
+from respraft.keyspace.record import NO_DEADLINE
+from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
+
+NO_FIELD: Final = NO_KEY
+"""What these commands say of a field that does not exist."""
+_REFUSED: Final = 0
+_DONE: Final = 1
+_DELETED: Final = 2
+"""The deadline is not in the future, so the field is gone."""
+
+_SET_OPTIONS: Final = (b"NX", b"XX", b"FNX", b"FXX", b"KEEPTTL")
+"""Options of HSETEX. The first four: set only if the key, or all fields, are missing or present."""
+
+
+@command("HEXPIRE", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
+def hexpire(ctx: Context, args: Args) -> list[int]:
+    """Let fields expire after some seconds. Return what happened to each field."""
+    return _expire(ctx, args, TIME_UNITS[b"EX"], "hexpire")
+
+
+@command("HPEXPIRE", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
+def hpexpire(ctx: Context, args: Args) -> list[int]:
+    """Let fields expire after some milliseconds. Return what happened to each field."""
+    return _expire(ctx, args, TIME_UNITS[b"PX"], "hpexpire")
+
+
+@command("HEXPIREAT", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
+def hexpireat(ctx: Context, args: Args) -> list[int]:
+    """Let fields expire at a Unix time in seconds. Return what happened to each field."""
+    return _expire(ctx, args, TIME_UNITS[b"EXAT"], "hexpireat")
+
+
+@command("HPEXPIREAT", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
+def hpexpireat(ctx: Context, args: Args) -> list[int]:
+    """Let fields expire at a Unix time in milliseconds. Return what happened to each field."""
+    return _expire(ctx, args, TIME_UNITS[b"PXAT"], "hpexpireat")
+
+
+@command("HPERSIST", arity=-5, flags=WRITE | FAST, keys=FIRST, work=22, work_each=18)
+def hpersist(ctx: Context, args: Args) -> list[int]:
+    """Take the deadlines of fields away. Return what happened to each field."""
+    fields = _parse_fields(args, 2)
+    ctx.spend(len(fields))
+    changed = ctx.open(Hash, args[1])
+    replies = []
+    for field in fields:
+        reply = _deadline(changed, field)
+        if reply > 0:
+            changed.set_deadline(field, NO_DEADLINE)
+            reply = _DONE
+        replies.append(reply)
+    if _DONE in replies:
+        ctx.save(args[1], changed, HASH_EVENT, "hpersist")
+    return replies
+
+
+@command("HTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
+def httl(ctx: Context, args: Args) -> list[int]:
+    """Return the time until each field expires, in seconds, rounded to the nearest."""
+    return [to_seconds(left) for left in hpttl(ctx, args)]
+
+
+@command("HPTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
+def hpttl(ctx: Context, args: Args) -> list[int]:
+    """Return the time until each field expires, in milliseconds."""
+    return [deadline if deadline < 0 else deadline - ctx.now_ms for deadline in hpexpiretime(ctx, args)]
+
+
+@command("HEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
+def hexpiretime(ctx: Context, args: Args) -> list[int]:
+    """Return the deadline of each field, in seconds, rounded to the nearest."""
+    return [to_seconds(deadline) for deadline in hpexpiretime(ctx, args)]
+
+
+@command("HPEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
+def hpexpiretime(ctx: Context, args: Args) -> list[int]:
+    """Return the deadline of each field, in milliseconds."""
+    fields = _parse_fields(args, 2, refusal=syntax_error())
+    ctx.spend(len(fields))
+    found = ctx.open(Hash, args[1])
+    return [_deadline(found, field) for field in fields]
+
+
+@command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
+def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
+    """Return the values of fields, and change their deadlines."""
+    at = _find_fields(args, 2)
+    options = parse_options(args[2:at], 0, (b"PERSIST",))
+    fields = _parse_fields(args, at)
+    ctx.spend(len(fields))
+    changed = ctx.open(Hash, args[1])
+    deadline = NO_DEADLINE
+    if options.unit is not None:
+        deadline = _parse_deadline(ctx, options.amount, options.unit, "hgetex")
+    values = changed.get_many(fields)
+    there = [field for field, value in zip(fields, values, strict=True) if value is not None]
+    if options.unit is not None:
+        for field in there:
+            _set_deadline(ctx, changed, field, deadline)
+        if there:
+            ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
+    elif options.words and any(changed.deadline(field) for field in there):
+        for field in there:
+            changed.set_deadline(field, NO_DEADLINE)
+        ctx.save(args[1], changed, HASH_EVENT, "hpersist")
+    return values
+
+
+@command("HSETEX", arity=-6, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=60, work_each=30)
+def hsetex(ctx: Context, args: Args) -> int:
+    """Set fields with one deadline, if the conditions allow it; return 1 if so."""
+    at = _find_fields(args, 2)
+    options = parse_options(args[2:at], 0, _SET_OPTIONS)
+    if options.words >= {b"FNX", b"FXX"}:
+        raise syntax_error()
+    pairs = _parse_fields(args, at, words_each=2)
+    deadline = NO_DEADLINE
+    if options.unit is not None:
+        deadline = _parse_deadline(ctx, options.amount, options.unit, "hsetex")
+    fields = pairs[::2]
+    ctx.spend(len(fields))
+    changed = ctx.open(Hash, args[1])
+    if not _allows(options.words, changed, fields):
+        return 0
+    for field, value in zip(fields, pairs[1::2], strict=True):
+        changed.put(field, value, keep_deadline=b"KEEPTTL" in options.words)
+    ctx.save(args[1], changed, HASH_EVENT, "hset")
+    if options.unit is not None:
+        for field in fields:
+            _set_deadline(ctx, changed, field, deadline)
+        if deadline <= ctx.now_ms:
+            ctx.notify(HASH_EVENT, "hexpire", args[1])
+        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
+    return 1
+
+
+@command("HGETDEL", arity=-5, flags=WRITE | FAST, keys=FIRST, work=5, work_each=5)
+def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
+    """Return the values of fields, and delete the fields."""
+    fields = _parse_fields(args, 2)
+    ctx.spend(len(fields))
+    changed = ctx.open(Hash, args[1])
+    values = []
+    for field in fields:
+        values.append(changed.hold(field))
+        changed.remove(field)
+    if any(value is not None for value in values):
+        ctx.save(args[1], changed, HASH_EVENT, "hdel")
+    return values
+
+
+def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]:
+    """Do what HEXPIRE does, with a time in any unit."""
+    at = _find_fields(args, 3)
+    conditions = parse_conditions(args[3:at])
+    fields = _parse_fields(args, at)
+    deadline = _parse_deadline(ctx, args[2], unit, command)
+    ctx.spend(len(fields))
+    changed = ctx.open(Hash, args[1])
+    replies = []
+    for field in fields:
+        current = _deadline(changed, field)
+        if current == NO_FIELD:
+            replies.append(NO_FIELD)
+        elif not holds(conditions, max(current, NO_DEADLINE), deadline):
+            replies.append(_REFUSED)
+        else:
+            replies.append(_set_deadline(ctx, changed, field, deadline))
+    if max(replies) > _REFUSED:
+        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
+    return replies
+
+
+def _set_deadline(ctx: Context, changed: Hash, field: bytes, deadline: int) -> int:
+    """Give a field that is there a deadline. Delete it if the deadline has passed."""
+    if deadline <= ctx.now_ms:
+        changed.remove(field)
+        return _DELETED
+    changed.set_deadline(field, deadline)
+    return _DONE
+
+
+def _event(ctx: Context, deadline: int) -> str:
+    """Return the key event for fields that got a deadline."""
+    return "hexpired" if deadline <= ctx.now_ms else "hexpire"
+
+
+def _deadline(found: Hash, field: bytes) -> int:
+    """Return the deadline of a field, NO_EXPIRY or NO_FIELD."""
+    if found.get(field) is None:
+        return NO_FIELD
+    return found.deadline(field) or NO_EXPIRY
+
+
+def _allows(words: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
+    """Tell whether the conditions of HSETEX hold."""
+    if (b"NX" in words and not changed.empty) or (b"XX" in words and changed.empty):
+        return False
+    there = [changed.get(field) is not None for field in fields]
+    return not (b"FNX" in words and any(there)) and not (b"FXX" in words and not all(there))
+
+
+def _parse_fields(
+    args: Args, at: int, *, words_each: int = 1, refusal: ReplyError | None = None
+) -> list[bytes]:
+    """Return the words that follow FIELDS numfields.
+
+    Args:
+        args: The command.
+        at: Where FIELDS must be.
+        words_each: 2 if each field is followed by its value.
+        refusal: The error for a wrong number of fields, if it is not the usual one.
+    """
+    if args[at].upper() != b"FIELDS":
+        raise syntax_error()
+    words = args[at + 2 :]
+    if not words:
+        raise refusal or _wrong_number()
+    number = parse_int64(args[at + 1])
+    if number < 1 or number * words_each != len(words):
+        raise refusal or _wrong_number()
+    return words
+
+
+def _find_fields(args: Args, start: int) -> int:
+    """Return where the word FIELDS is."""
+    for at in range(start, len(args)):
+        if args[at].upper() == b"FIELDS":
+            return at
+    raise _wrong_number()
+
+
+def _parse_deadline(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
+    """Return the deadline that a command asks for. It may be in the past."""
+    given = parse_int64(amount)
+    deadline = given * unit.scale + (ctx.now_ms if unit.relative else 0)
+    if given < 0 or deadline > INT64_MAX:
+        raise invalid_expire_time(command)
+    return deadline
+
+
+def _wrong_number() -> ReplyError:
+    return ReplyError("ERR", "numfields should be greater than 0 and match the provided number of fields")

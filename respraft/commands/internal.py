@@ -1,0 +1,179 @@
+"""CONFIG SET for the settings that are replicated (`keyspace/settings.py`).
+
+A client's CONFIG SET runs on the server, because it may also change settings of the node
+(`server/commands/config.py`). What concerns replicated settings comes into the log as a command of its own.
+This module has that command, and the texts and checks that both parts share.
+"""
+
+import re
+from typing import Final, NamedTuple
+
+from respraft.engine.acl import STORED_LEVEL, changed, load_user, stored_form, unreadable_error
+from respraft.engine.context import Context
+from respraft.engine.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
+from respraft.engine.disk_full import LASTS_MS
+from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
+from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.keyspace.settings import DEFAULTS
+from respraft.resp.errors import ReplyError, quoted
+from respraft.resp.replies import OK, SimpleString
+
+INT32_MAX: Final = (1 << 31) - 1
+
+
+class Limits(NamedTuple):
+    """What values a setting may have."""
+
+    least: int
+    most: int
+    is_size: bool = False
+    """Whether units are allowed: 64kb."""
+
+
+_COUNT: Final = Limits(0, INT64_MAX)
+_SIZE: Final = Limits(0, INT64_MAX, is_size=True)
+
+REPLICATED: Final = {
+    "hash-max-listpack-entries": _COUNT,
+    "hash-max-listpack-value": _SIZE,
+    "hll-sparse-max-bytes": _SIZE,
+    "list-compress-depth": Limits(0, INT32_MAX),
+    "list-max-listpack-size": Limits(-INT32_MAX - 1, INT32_MAX),
+    "set-max-intset-entries": _COUNT,
+    "stream-node-max-bytes": _SIZE,
+    "stream-node-max-entries": _COUNT,
+    "watch-history-max-revisions": Limits(0, 10_000_000),
+    "zset-max-listpack-entries": _COUNT,
+    "zset-max-listpack-value": _SIZE,
+}
+"""The replicated settings."""
+
+OLD_NAMES: Final = {name.replace("listpack", "ziplist"): name for name in REPLICATED if "listpack" in name}
+"""Names from before Redis 7.0, which still work."""
+
+_UNITS: Final = {
+    "": 1,
+    "b": 1,
+    "k": 1000,
+    "kb": 1 << 10,
+    "m": 1000**2,
+    "mb": 1 << 20,
+    "g": 1000**3,
+    "gb": 1 << 30,
+}
+_SIZE_TEXT: Final = re.compile(rb"([0-9]{0,127})([a-z]*)", re.IGNORECASE)
+
+
+@command("CONFIG|SET", arity=-4, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def config_set(ctx: Context, args: Args) -> SimpleString:
+    """Change replicated settings. Their names are those of `REPLICATED`.
+
+    The server has checked the values. So other commands must not call this one. The state keeps known names
+    and integers only, and these can always be loaded.
+    """
+    for word, value in zip(args[2::2], args[3::2], strict=True):
+        name = quoted(word)
+        if name not in DEFAULTS:
+            raise refused(name, "there is no such replicated setting")
+        ctx.data.settings.change(name, parse_int64(value))
+    ctx.notify(SETTINGS_CHANGED, "config-set", b"")
+    return OK
+
+
+def parse_setting(name: str, value: bytes, limits: Limits) -> int:
+    """Return the number that a client has sent for a setting, or raise Redis's refusal."""
+    if limits.is_size:
+        number = _parse_size(value)
+        if number is None:
+            raise refused(name, "argument must be a memory value")
+    else:
+        try:
+            number = parse_int64(value)
+        except ReplyError:
+            raise refused(name, "argument couldn't be parsed into an integer") from None
+    if not limits.least <= number <= limits.most:
+        raise refused(name, f"argument must be between {limits.least} and {limits.most} inclusive")
+    return number
+
+
+def refused(name: str, reason: str) -> ReplyError:
+    """Return the error of a CONFIG SET that has changed nothing."""
+    return ReplyError("ERR", f"CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+
+
+def _parse_size(value: bytes) -> int | None:
+    """Return a number of bytes. No digits mean 0, as in Redis."""
+    match = _SIZE_TEXT.fullmatch(value)
+    unit = _UNITS.get(match[2].decode("ascii").lower()) if match else None
+    return None if match is None or unit is None else int(match[1] or b"0") * unit
+
+
+# The commands that change the users in the replicated state. Nodes send them for ACL SETUSER and others.
+
+
+USERS_MAX: Final = 10_000
+
+
+@command("ACL|SETUSER", arity=-4, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def set_user(ctx: Context, args: Args) -> SimpleString:
+    """Change the rules of a user: ACL SETUSER name rules-if-it-is-new rule...
+
+    The node of the client has checked the rules, and has hashed the passwords. Another node may be of an
+    older release, and must not refuse a rule that it does not know.
+
+    The rules of an unreadable user are added to those that are certain. That repairs it.
+    """
+    name, base, rules = args[2], args[3], args[4:]
+    texts = ctx.scripting.users
+    stored = texts.get(name)
+    if stored is None and len(texts) >= USERS_MAX:
+        raise ReplyError("ERR", f"there are {USERS_MAX} users already. ACL DELUSER removes some")
+    user = load_user(name, base if stored is None else stored, level=ctx.level)
+    if user.stops_older_nodes:
+        raise unreadable_error(name)
+    user = changed(user, rules, known_only=False)
+    texts.put(name, stored_form(user) if ctx.level >= STORED_LEVEL else user.text(), ctx.revision)
+    ctx.notify(USERS_CHANGED, "setuser", name)
+    return OK
+
+
+@command("ACL|DELUSER", arity=-3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def delete_users(ctx: Context, args: Args) -> int:
+    """Delete users; return how many there were."""
+    texts = ctx.scripting.users
+    found = [name for name in dict.fromkeys(args[2:]) if name in texts]
+    for name in found:
+        texts.delete(name)
+        ctx.notify(USERS_CHANGED, "deluser", name)
+    return len(found)
+
+
+@command("ACL|LOAD", arity=-2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def load_users(ctx: Context, args: Args) -> SimpleString:
+    """Replace all users: ACL LOAD [name rules ...]."""
+    texts = ctx.scripting.users
+    users = list(zip(args[2::2], args[3::2], strict=True))
+    for name, rules in users if ctx.level >= STORED_LEVEL else ():
+        if load_user(name, rules, level=ctx.level).unreadable:
+            raise ReplyError(
+                "ERR", f"the rules of user '{quoted(name)}' cannot be loaded. Nothing was changed"
+            )
+    texts.clear()
+    for name, rules in users:
+        texts.put(name, rules, ctx.revision)
+    ctx.notify(USERS_CHANGED, "load", b"")
+    return OK
+
+
+@command("SHORTAGE|BEGIN", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def begin(ctx: Context, args: Args) -> SimpleString:
+    """Note that a node has little room: SHORTAGE BEGIN node."""
+    ctx.scripting.shortages.put(args[2], b"%d" % (ctx.now_ms + LASTS_MS), ctx.revision)
+    return OK
+
+
+@command("SHORTAGE|END", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
+def end(ctx: Context, args: Args) -> SimpleString:
+    """Note that a node has room again: SHORTAGE END node."""
+    ctx.scripting.shortages.delete(args[2])
+    return OK

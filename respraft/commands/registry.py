@@ -1,0 +1,68 @@
+"""The table of all replicated commands."""
+
+from typing import Final
+
+from respraft.commands import (
+    bitmaps,
+    cluster,
+    connection,
+    expiry,
+    functions,
+    geo,
+    hash_expiry,
+    hashes,
+    hyperloglog,
+    internal,
+    keys,
+    lists,
+    objects,
+    pubsub,
+    raft,
+    sets,
+    sort,
+    sorted_set_algebra,
+    sorted_set_ranges,
+    sorted_sets,
+    stream_groups,
+    stream_info,
+    stream_reads,
+    streams,
+    strings,
+)
+from respraft.commands import eval as eval_commands
+from respraft.engine.definition import defined_in
+from respraft.engine.table import CommandTable
+
+KEYSPACE_COMMANDS: Final = defined_in(
+    strings,
+    hashes,
+    hash_expiry,
+    lists,
+    sets,
+    sorted_sets,
+    sorted_set_ranges,
+    sorted_set_algebra,
+    bitmaps,
+    hyperloglog,
+    streams,
+    stream_reads,
+    stream_groups,
+    stream_info,
+    keys,
+    eval_commands,
+    functions,
+    expiry,
+    geo,
+    objects,
+    sort,
+    cluster,
+    raft,
+    pubsub,
+    connection,
+)
+"""The commands that work on the keyspace. A new module of commands is added here."""
+
+KEYSPACE: Final = CommandTable((*KEYSPACE_COMMANDS, *defined_in(internal)))
+"""All commands that the keyspace runs. `server/commands/` has the table of what clients may send."""
+
+lookup: Final = KEYSPACE.lookup

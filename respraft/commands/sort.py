@@ -1,0 +1,168 @@
+"""SORT: the elements of a list, a set or a sorted set in another order, by themselves or by other keys."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import Final
+
+from respraft.engine.budget import REPLIES_LEVEL
+from respraft.engine.context import Context
+from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
+from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
+from respraft.engine.numbers import parse_int64, parse_limit
+from respraft.keyspace.hashes import Hash
+from respraft.keyspace.lists import List
+from respraft.keyspace.packed_scores import SCORE_BYTES
+from respraft.keyspace.record import HASH, LIST, SET, SORTED_SET, STRING
+from respraft.keyspace.sets import Set
+from respraft.keyspace.sorted_sets import SortedSet
+from respraft.resp.errors import ReplyError, syntax_error, wrong_type
+
+_ELEMENT: Final = b"#"
+"""GET # returns the element itself."""
+
+_VALUE_BYTES: Final = 64
+"""Memory of one value in the result and in its encoding, besides its bytes."""
+
+
+@dataclass(slots=True)
+class _Options:
+    """What follows the key."""
+
+    by: bytes | None = None
+    as_it_lies: bool = False
+    """BY with a constant pattern asks for the order in which the elements lie."""
+    get: list[bytes] = field(default_factory=list)
+    offset: int = 0
+    count: int = -1
+    descending: bool = False
+    alphabetical: bool = False
+    target: bytes | None = None
+
+
+def _store_key(args: Args) -> list[bytes]:
+    places = [place for place, word in enumerate(args[:-1]) if word.upper() == b"STORE"]
+    return [args[places[-1] + 1]] if places else []
+
+
+@command("SORT", arity=-2, flags=WRITE | DENY_OOM, keys=FIRST, more_keys=_store_key)
+@command("SORT_RO", arity=-2, flags=READONLY | MOVABLE_KEYS, keys=FIRST)
+def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
+    """Return the elements of a key in order, or store them as a list."""
+    options = _parse(args)
+    found = _sorted(ctx, args[1], options)
+    ctx.budget.hold(len(found) * len(options.get) * _VALUE_BYTES)
+    values = [_value(ctx, pattern, element) for element in found for pattern in options.get or [_ELEMENT]]
+    if options.target is None:
+        return values
+    replaced = ctx.delete(options.target)
+    if values:
+        stored = ctx.open(List, options.target)
+        stored.fill([value or b"" for value in values])
+        ctx.save(options.target, stored, LIST_EVENT, "sortstore")
+    elif replaced:
+        ctx.notify(GENERIC_EVENT, "del", options.target)
+    return len(values)
+
+
+def _parse(args: Args) -> _Options:
+    options = _Options()
+    at = 2
+    while at < len(args):
+        word, left = args[at].upper(), len(args) - at - 1
+        taken = 2
+        if word in (b"ASC", b"DESC"):
+            options.descending, taken = word == b"DESC", 1
+        elif word == b"ALPHA":
+            options.alphabetical, taken = True, 1
+        elif word == b"LIMIT" and left >= 2:
+            options.offset, options.count, taken = parse_int64(args[at + 1]), parse_int64(args[at + 2]), 3
+        elif word == b"STORE" and left and args[0].upper() == b"SORT":
+            options.target = args[at + 1]
+        elif word == b"BY" and left:
+            options.by = args[at + 1]
+            options.as_it_lies |= b"*" not in options.by
+        elif word == b"GET" and left:
+            options.get.append(args[at + 1])
+        else:
+            raise syntax_error()
+        at += taken
+    return options
+
+
+def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
+    """Return the part of the elements that LIMIT leaves, in order."""
+    record = ctx.find(key)
+    if record is None:
+        return []
+    if record.type not in (LIST, SET, SORTED_SET):
+        raise wrong_type()
+    as_it_lies = options.as_it_lies
+    in_script = ctx.scripting.running and ctx.level >= REPLIES_LEVEL
+    if as_it_lies and record.type == SET and (in_script or options.target is not None):
+        # A set has no order, and what is stored must not depend on chance.
+        as_it_lies, options.by, options.alphabetical = False, None, True
+    size, elements = _elements(ctx, key, record.type, reverse=as_it_lies and options.descending)
+    start = min(max(options.offset, 0), size)
+    stop = size if options.count < 0 else min(start + options.count, size)
+    if as_it_lies:
+        ctx.spend(stop)
+        return list(islice(elements, start, stop))
+    ctx.spend(size)
+    weigh = _weight_of(ctx, options)
+    weights = [(weigh(element), element) for element in elements]
+    if not options.alphabetical or options.by is None:
+        weights.sort(reverse=options.descending)
+    else:
+        weights.sort(key=lambda each: each[0], reverse=options.descending)
+    return [element for _, element in weights[start:stop]]
+
+
+def _elements(ctx: Context, key: bytes, kind: int, *, reverse: bool) -> tuple[int, Iterator[bytes]]:
+    """Return how many elements a key has, and the elements."""
+    if kind == LIST:
+        elements = ctx.open(List, key)
+        if reverse:
+            return len(elements), reversed(list(elements.elements()))
+        return len(elements), iter(elements.elements())
+    if kind == SET:
+        members = ctx.open(Set, key)
+        return len(members), iter(members.members())
+    ordered = ctx.open(SortedSet, key)
+    entries = (entry[SCORE_BYTES:] for entry in ordered.entries(reverse=reverse))
+    return len(ordered), entries
+
+
+def _weight_of(ctx: Context, options: _Options) -> Callable[[bytes], tuple[bool, float | bytes]]:
+    """Return the function that says what an element is compared by. A missing key comes first, or counts as
+    0."""
+
+    def weight(element: bytes) -> tuple[bool, float | bytes]:
+        value = element if options.by is None else _value(ctx, options.by, element)
+        if options.alphabetical:
+            return value is not None, value or b""
+        try:
+            return True, 0.0 if value is None else parse_limit(value)
+        except ReplyError:
+            raise ReplyError("ERR", "One or more scores can't be converted into double") from None
+
+    return weight
+
+
+def _value(ctx: Context, pattern: bytes, element: bytes) -> bytes | None:
+    """Return the value of the key, or of the field `key->field`, that a pattern names for an element."""
+    if pattern == _ELEMENT:
+        return element
+    ctx.budget.touch(len(pattern) + len(element))
+    front, star, back = pattern.partition(b"*")
+    if not star:
+        return None
+    key_end, arrow, name = back.partition(b"->")
+    if not (arrow and name):
+        key_end, name = back, b""
+    key = front + element + key_end
+    ctx.spend(1)
+    record = ctx.find(key)
+    if record is None or record.type != (HASH if name else STRING):
+        return None
+    return ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)

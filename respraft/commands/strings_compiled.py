@@ -1,0 +1,153 @@
+"""GET, SET, SETEX, PSETEX and INCR, many calls at once: the `together` functions of these commands.
+
+Most traffic consists of these commands. To run a thousand of them by columns takes about half of the time
+that a thousand calls of their functions take. They run here only if nothing can go wrong and no unusual
+option is given; otherwise the command's own function runs.
+"""
+
+from typing import Final
+
+from respraft.commands.expiry import TIME_UNITS, TimeUnit, deadline_of_option
+from respraft.engine.context import Context
+from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
+from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.keyspace.database import PREFETCH_KEYS
+from respraft.keyspace.record import (
+    HAS_DEADLINE,
+    STRING,
+    VALUE_AT,
+    deadline_of,
+    encode_record,
+    reference_of,
+    type_of,
+    value_start,
+)
+from respraft.resp.errors import ReplyError, would_overflow, wrong_type
+from respraft.resp.replies import OK, Reply
+
+_INT64_DIGITS: Final = 19
+"""A number with fewer digits and no leading zero needs no further check."""
+
+
+def get_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
+    """GET key. Stop in front of a large value or another type, and when the context's bytes are used up."""
+    replies: list[Reply] = []
+    missing = _get_strings(context, columns[0], replies)
+    context.lookups.missing += missing
+    context.lookups.found += len(replies) - missing
+    return replies
+
+
+def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> int:
+    """Do the work of `get_many`. Return how many keys there are not."""
+    missing = 0
+    for start in range(0, len(keys), PREFETCH_KEYS):
+        for stored in context.data.records.get_many(keys[start : start + PREFETCH_KEYS]):
+            if stored is None:
+                missing += 1
+                replies.append(None)
+                continue
+            if stored[0] == STRING:  # Neither a deadline nor a reference.
+                replies.append(stored[VALUE_AT:])
+            elif stored[0] != STRING | HAS_DEADLINE:
+                return missing
+            elif context.is_live(stored):
+                replies.append(stored[value_start(stored) :])
+            else:
+                missing += 1
+                replies.append(None)
+            context.bytes_left -= len(stored)
+            if context.bytes_left < 0:
+                return missing
+    return missing
+
+
+def set_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
+    """SET key value, SET key value EX seconds, and SET key value PX milliseconds."""
+    if len(columns) == 2:
+        return _set_strings(context, columns[0], columns[1], None)
+    units = {TIME_UNITS.get(option.upper()) for option in set(columns[2])} if len(columns) == 4 else set()
+    unit = units.pop() if len(units) == 1 else None
+    return [] if unit is None else _set_with_deadlines(context, columns[0], columns[1], columns[3], unit)
+
+
+def setex_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
+    """SETEX key seconds value."""
+    return _set_with_deadlines(context, columns[0], columns[2], columns[1], TIME_UNITS[b"EX"])
+
+
+def psetex_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
+    """PSETEX key milliseconds value."""
+    return _set_with_deadlines(context, columns[0], columns[2], columns[1], TIME_UNITS[b"PX"])
+
+
+def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
+    """INCR key."""
+    context.data.prefetch(columns[0])
+    replies: list[Reply] = []
+    for key in columns[0]:
+        try:
+            replies.append(increment(context, key, 1))
+        except ReplyError as error:  # `increment` has changed nothing.
+            replies.append(error.caught())
+        context.revision += context.step
+    return replies
+
+
+def increment(context: Context, key: bytes, amount: int) -> int:
+    """Add to the number that a string holds, 0 for a missing key, and return the sum. Its deadline stays.
+
+    This function is here, because functions of commands are not compiled, and INCR comes in large batches.
+
+    Raises:
+        ReplyError: The key is of another type, the string is no number, or the sum needs more than 64
+        bits.
+    """
+    stored = context.data.get(key)
+    if stored is None or not context.is_live(stored):
+        context.set_string(key, b"%d" % amount)
+        context.notify(STRING_EVENT, "incrby", key)
+        return amount
+    if type_of(stored) != STRING:
+        raise wrong_type()
+    digits = stored[value_start(stored) :] if not reference_of(stored) else b"x"
+    plain = len(digits) < _INT64_DIGITS and digits.isdigit() and digits[:1] != b"0"
+    total = (int(digits) if plain else parse_int64(digits)) + amount
+    if not INT64_MIN <= total <= INT64_MAX:
+        raise would_overflow()
+    record = encode_record(STRING, deadline_of(stored), context.revision, b"%d" % total)
+    context.data.put(key, record, stored)
+    context.notify(STRING_EVENT, "incrby", key)
+    return total
+
+
+def _set_with_deadlines(
+    context: Context, keys: list[bytes], values: list[bytes], amounts: list[bytes], unit: TimeUnit
+) -> list[Reply]:
+    """Set strings that expire. Run nothing if an amount is refused, or may be a time in the past."""
+    if not unit.relative:
+        return []
+    try:
+        deadlines = {
+            amount: deadline_of_option(context.now_ms, amount, unit, "set") for amount in set(amounts)
+        }
+    except ReplyError:
+        return []
+    return _set_strings(context, keys, values, list(map(deadlines.__getitem__, amounts)))
+
+
+def _set_strings(
+    context: Context, keys: list[bytes], values: list[bytes], deadlines: list[int] | None
+) -> list[Reply]:
+    """Set strings, and report the effects that single commands would have."""
+    wanted = context.effects.wanted & (STRING_EVENT | GENERIC_EVENT | EXPIRED_EVENT | NEW_EVENT)
+    if wanted and (context.data.first_deadline <= context.now_ms or context.effects.wanted & NEW_EVENT):
+        return []  # Events of expired and of new keys come between those of the commands.
+    context.data.set_strings(keys, values, deadlines, context.next_revisions(len(keys)))
+    if wanted:
+        for key in keys:
+            context.notify(STRING_EVENT, "set", key)
+            if deadlines is not None:
+                context.notify(GENERIC_EVENT, "expire", key)
+            context.revision += context.step
+    return [OK] * len(keys)

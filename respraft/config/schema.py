@@ -1,0 +1,658 @@
+"""The configuration of one node: each key with its type, default and range, and an explanation.
+
+`loader.py` reads a TOML file into a frozen `Config`. The attributes have the names of the keys:
+`park_ms` in section [client] is `config.client.park_ms`. The text under a key also appears in
+`conf/respraft.toml` (`make generate`).
+
+The classes check ranges, and keys that depend on each other. A `ConfigError` names the key and says which
+value is possible. They do not check whether a directory is writable, a port is free or a host name exists.
+
+Sizes are in bytes and times in milliseconds, unless the name of a key has another unit.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from respraft.config.values import (
+    GIB,
+    KIB,
+    MIB,
+    NO_ADDRESS,
+    ConfigError,
+    check_address,
+    check_distinct,
+    check_ranges,
+    is_exposed,
+    is_word,
+    limit,
+    secret,
+)
+
+# The section [tls] of the configuration, and the modes of ports.
+
+
+OFF: Final = "off"
+OPTIONAL: Final = "optional"
+REQUIRED: Final = "required"
+MODES: Final = (OFF, OPTIONAL, REQUIRED)
+"""Modes of `client.tls`, `peer.tls` and `http.tls`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TlsConfig:
+    """[tls]: the certificate of this node, for all ports that use TLS. Changed files are used without a
+    restart."""
+
+    certificate_file: str = ""
+    """File with the certificate, in PEM format. Certificates between it and the authority follow in the same
+    file."""
+
+    key_file: str = ""
+    """File with the private key, without a password. Empty: it is in `certificate_file`. It should have mode
+    600."""
+
+    ca_file: str = ""
+    """File with the certificates of the authorities that sign the certificates of nodes and clients. For
+    nodes, use an authority of your own: whoever has a certificate from it can join."""
+
+    verify_clients: bool = False
+    """Accept only Redis clients that have a certificate from `ca_file`, like `tls-auth-clients` in Redis."""
+
+    def __post_init__(self) -> None:
+        if self.verify_clients and not self.ca_file:
+            raise ConfigError("tls.verify_clients is true, so tls.ca_file must name the authority")
+
+
+# The section [client] of the configuration.
+
+
+_DAY_MS: Final = 24 * 60 * 60 * 1000
+KEY_EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
+"""Letters that `notify_keyspace_events` may contain, as in Redis."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientConfig:
+    """[client]: the port for Redis clients, and limits for them."""
+
+    listen: str
+    """Address for Redis clients, host:port."""
+
+    tls: str = OFF
+    """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
+    that a running cluster can change to TLS. The certificate is in [tls]."""
+
+    advertise: str = ""
+    """Address that this node tells clients and other nodes, if it is not `listen`: with network address
+    translation, or if `listen` is 0.0.0.0. Only RAFT.CLUSTER INIT and JOIN use it. Members that are listed in
+    `cluster.members` have their addresses there."""
+
+    requirepass: str = secret()
+    """Password that clients must send with AUTH or HELLO, as in Redis. The user is `default`. All nodes of a
+    cluster need the same password. Use a long random one, for example from `openssl rand -hex 32`: an
+    attacker may try passwords as fast as the network allows. Without a password, the node serves only clients
+    on its own machine."""
+
+    requirepass_file: str = ""
+    """File that contains only the password, in one line. Use it instead of `requirepass`. It should have mode
+    600."""
+
+    acl_file: str = ""
+    """File for ACL SAVE and ACL LOAD, in Redis's format. It is not needed to keep users: all nodes have them,
+    also after a restart."""
+
+    slowlog_slower_than_us: int = limit(10_000, -1, (1 << 31) - 1)
+    """SLOWLOG shows commands that keep the node busy for this many microseconds or longer. -1: none."""
+
+    slowlog_max: int = limit(128, 0, 100_000)
+    """How many commands SLOWLOG keeps."""
+
+    latency_threshold_ms: int = limit(0, 0, (1 << 31) - 1)
+    """LATENCY notes commands that keep the node busy for this many milliseconds or longer. 0: none."""
+
+    large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
+    """If a command uses a collection with more elements than this, the metrics and the log show it. It may be
+    a queue that no program reads. 0: the number of elements does not matter."""
+
+    large_collection_bytes: int = limit(256 * MIB, 0, 1 << 50)
+    """As `large_collection_elements`, for the bytes of a collection. 0: the bytes do not matter."""
+
+    acl_log_max: int = limit(128, 0, 100_000)
+    """How many refusals ACL LOG shows: commands that a user may not run, and wrong passwords."""
+
+    tracking_keys_max: int = limit(1_000_000, 0, 1 << 40)
+    """How many keys this node remembers for clients that cache values (CLIENT TRACKING). Above it, clients
+    are told to forget the oldest ones. 0: any number. Their names never take more than 128 MiB."""
+
+    trust_network: bool = False
+    """Serve clients on other machines without a password. Anybody who can reach the port can then read,
+    change and delete all data."""
+
+    max_clients: int = limit(10_000, 1, 1_000_000)
+    """Maximum number of connections, as in Redis. Each one needs a file descriptor. Above it, a new
+    connection closes the oldest one that has not sent the password. If all have sent it, the new one is
+    refused."""
+
+    park_ms: int = limit(3000, 0, _DAY_MS)
+    """How long a command waits if there is no leader. After that, it is refused with CLUSTERDOWN and is not
+    executed. The default is longer than several elections, so that clients notice a pause and no error. 0:
+    refuse at once."""
+
+    request_timeout_ms: int = limit(5000, 10, _DAY_MS)
+    """How long a command may take after it was sent to the leader. After that, the client gets TIMEOUT, and
+    cannot know whether the command is executed. The value must be at least `park_ms`. Otherwise clients would
+    get TIMEOUT instead of CLUSTERDOWN, which says that the command was not executed."""
+
+    max_stale_ms: int = limit(5000, 10, _DAY_MS)
+    """Maximum age of the data that a connection may get after READONLY. Such reads do not ask the leader, so
+    they work even if there is none. If the node's data is older, they wait like other reads. READONLY has no
+    effect on a leader, nor on a connection that was open while its node led."""
+
+    bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)
+    """Maximum size of one argument, which is a key or a value."""
+
+    arguments_max: int = limit(1_048_576, 1, 1_048_576)
+    """Maximum number of arguments of one command, as in Redis 6. Memory is only used for arguments that have
+    arrived."""
+
+    inline_bytes_max: int = limit(64 * KIB, 64, MIB)
+    """Maximum length of an inline command and of a header line, as in Redis."""
+
+    query_buffer_bytes_max: int = limit(128 * MIB, 65, 4 * GIB)
+    """Maximum size of one command. It is also the limit for data of one client that was received and not yet
+    parsed. The default has room for twice the longest argument."""
+
+    output_buffer_bytes_max: int = limit(256 * MIB, KIB, 4 * GIB)
+    """Maximum memory for all clients together: replies that they have not read, waiting requests and
+    incomplete requests. Above it, the node closes the clients that use the most. A client whose unread
+    replies take half of this memory must read some of them before its next commands are executed. The default
+    has room for client libraries that send a whole pipeline before they read a reply."""
+
+    subscriber_bytes_max: int = limit(32 * MIB, 0, 1 << 40)
+    """A subscriber or monitor that has more unread messages is disconnected, as in Redis. 0: only
+    `output_buffer_bytes_max` applies."""
+
+    subscriber_soft_bytes_max: int = limit(8 * MIB, 0, 1 << 40)
+    """A subscriber or monitor may have more unread messages than this only for `subscriber_soft_s`. 0: there
+    is no such limit."""
+
+    subscriber_soft_s: int = limit(60, 0, (1 << 31) - 1)
+    """Seconds for which a client may exceed `subscriber_soft_bytes_max`."""
+
+    in_flight_bytes_max: int = limit(64 * MIB, KIB, 4 * GIB)
+    """Maximum size of the writes of all clients that wait for their commit. Above it, the node reads no more
+    requests until some of these writes are committed."""
+
+    in_flight_bytes_hard_max: int = limit(256 * MIB, KIB, 16 * GIB)
+    """If the writes that wait for their commit are larger than this, further commands are refused with BUSY.
+    Only commands that the node had read before it stopped reading can reach this limit."""
+
+    idle_timeout_s: int = limit(0, 0, 365 * 24 * 60 * 60)
+    """Seconds without a request after which a connection is closed. 0: never, as in Redis."""
+
+    notify_keyspace_events: str = ""
+    """Key events that this node publishes: the letters of Redis's `notify-keyspace-events`. For example, "Ex"
+    tells subscribers which keys have expired, and "KEA" tells them about all changes. CONFIG SET
+    changes this on all nodes."""
+
+    group_commands_max: int = limit(1024, 1, 65_536)
+    """Maximum number of commands of one connection that are executed together. Between the parts of a longer
+    pipeline, the node executes commands of other connections."""
+
+    def __post_init__(self) -> None:
+        check_ranges("client", self)
+        assert self.requirepass or not self.requirepass_file, "loader.py reads the file"
+        if self.advertise:
+            check_address("client.advertise", self.advertise)
+        if self.listen != NO_ADDRESS:
+            check_address("client.listen", self.listen)
+        if not set(self.notify_keyspace_events) <= set(KEY_EVENT_LETTERS):
+            raise ConfigError(
+                f"client.notify_keyspace_events is {self.notify_keyspace_events!r}; it must consist of the "
+                f"letters {KEY_EVENT_LETTERS}, which mean what they mean in Redis"
+            )
+        if self.query_buffer_bytes_max < self.bulk_bytes_max + self.inline_bytes_max:
+            raise ConfigError(
+                f"client.query_buffer_bytes_max is {self.query_buffer_bytes_max}; it must be at least "
+                f"client.bulk_bytes_max plus client.inline_bytes_max "
+                f"({self.bulk_bytes_max + self.inline_bytes_max}). Otherwise the longest argument "
+                f"cannot be sent"
+            )
+        if self.request_timeout_ms < self.park_ms:
+            raise ConfigError(
+                f"client.request_timeout_ms is {self.request_timeout_ms}; it must be at least client.park_ms "
+                f"({self.park_ms}). Otherwise clients get an uncertain TIMEOUT instead of CLUSTERDOWN"
+            )
+        if self.in_flight_bytes_hard_max < self.in_flight_bytes_max:
+            raise ConfigError(
+                f"client.in_flight_bytes_hard_max is {self.in_flight_bytes_hard_max}; it must be at least "
+                f"client.in_flight_bytes_max ({self.in_flight_bytes_max}). The node first stops reading, and "
+                f"only then refuses commands"
+            )
+
+
+# The [raft] section of the configuration: timing and size limits of the consensus core.
+
+
+TICK_MS: Final = 10
+"""Duration of one tick, the only unit of time in the Raft core. A shorter tick would not help, because a busy
+event loop is late by some milliseconds. With a longer tick, timeouts would be less exact."""
+
+ELECTION_TIMEOUT_MS_MAX: Final = 600_000
+READ_MODES: Final = ("read-index", "lease")
+_ELECTION_PER_HEARTBEAT_MIN: Final = 5
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RaftConfig:
+    """[raft]: timing and size limits of the consensus core. Use the same values on every node."""
+
+    heartbeat_ms: int = limit(100, TICK_MS, 60_000)
+    """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms."""
+
+    election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
+    """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:
+    the exact time is random. So this value limits the pause when a leader fails. A multiple of 10 ms. To
+    change it, restart the nodes one by one."""
+
+    read_mode: str = "read-index"
+    """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of
+    heartbeats, which all waiting reads share. "lease": after it has sent a round that a majority answers, it
+    needs no other round for 85 % of an election timeout. This saves time, but relies on the clocks: no node's
+    monotonic clock may run more than 15 % faster than another one's, and no clock may stop while others run,
+    as in a suspended virtual machine. The leader's setting counts. To change it, restart the nodes one by
+    one."""
+
+    append_bytes_max: int = limit(MIB, 1, 256 * MIB)
+    """Maximum size of the log entries in one message to a follower. A larger entry is sent alone."""
+
+    inflight_appends_max: int = limit(128, 1, 65_536)
+    """Maximum number of messages with log entries that one follower has not answered yet."""
+
+    inflight_bytes_max: int = limit(16 * MIB, 1, 4 * GIB)
+    """Maximum size of these messages. It limits the memory that the leader needs for a slow follower."""
+
+    entry_cache_bytes: int = limit(8 * MIB, 0, 4 * GIB)
+    """Memory for recent log entries. Entries that are sent to followers or applied are nearly always
+    there."""
+
+    unwritten_bytes_max: int = limit(128 * MIB, KIB, 16 * GIB)
+    """Maximum size of the log entries that wait for the leader's own disk. Above it, the leader appends no
+    entries for a while. Nothing else limits them, because the other nodes can commit entries without the
+    leader's disk. The default is twice `client.in_flight_bytes_max`; only a failing disk is that far
+    behind."""
+
+    batch_commands_max: int = limit(4096, 1, 65_536)
+    """Maximum number of commands in one log entry."""
+
+    batch_bytes_max: int = limit(256 * KIB, 1, 256 * MIB)
+    """Maximum size of the commands in one log entry. A larger command has an entry for itself."""
+
+    pack_bytes_min: int = limit(KIB, 0, 4 * GIB)
+    """Log entries of at least this size are compressed with LZ4 if that saves an eighth of it: on the
+    network, in the logs and in memory. Trying takes 0.2 ms for 1 MiB."""
+
+    compact_bytes: int = limit(64 * MIB, KIB, 64 * GIB)
+    """When this much log was applied, the node flushes its state to disk and deletes the beginning of the
+    log. This limits the size of the log, and the time of a start after a crash: 64 MiB of small SETs take 0.3
+    s."""
+
+    compact_entries: int = limit(50_000, 1, 1_000_000_000)
+    """The same limit as a number of entries. At a start, each entry takes 2 us, however small it is."""
+
+    keep_bytes: int = limit(8 * MIB, 0, 64 * GIB)
+    """Size of the applied log that is not deleted, so that a node that was away for a moment needs no
+    snapshot."""
+
+    keep_entries: int = limit(10_000, 0, 1_000_000_000)
+    """The same limit as a number of entries. The limit that keeps fewer entries counts."""
+
+    keep_bytes_max: int = limit(GIB, KIB, 1024 * GIB)
+    """Maximum size of the log that is kept for connected followers that are behind, or that receive a
+    snapshot. Above it, the beginning of the log is deleted, and these followers need a new snapshot. The
+    value must exceed what is written while a snapshot is sent, or such a follower never catches up."""
+
+    def __post_init__(self) -> None:
+        check_ranges("raft", self)
+        if self.read_mode not in READ_MODES:
+            raise ConfigError(
+                f"raft.read_mode is {self.read_mode!r}; it must be {' or '.join(map(repr, READ_MODES))}"
+            )
+        for key, value in (
+            ("heartbeat_ms", self.heartbeat_ms),
+            ("election_timeout_ms", self.election_timeout_ms),
+        ):
+            if value % TICK_MS:
+                raise ConfigError(f"raft.{key} is {value}; it must be a multiple of {TICK_MS}")
+        least = _ELECTION_PER_HEARTBEAT_MIN * self.heartbeat_ms
+        if self.election_timeout_ms < least:
+            raise ConfigError(
+                f"raft.election_timeout_ms is {self.election_timeout_ms}; it must be at least "
+                f"{_ELECTION_PER_HEARTBEAT_MIN} times raft.heartbeat_ms, which is {least}. Otherwise a "
+                f"few lost heartbeats cause an election"
+            )
+
+    @property
+    def heartbeat_ticks(self) -> int:
+        """`heartbeat_ms` in ticks of the core."""
+        return self.heartbeat_ms // TICK_MS
+
+    @property
+    def election_ticks(self) -> int:
+        """`election_timeout_ms` in ticks of the core."""
+        return self.election_timeout_ms // TICK_MS
+
+
+# The section [backup] of the configuration.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupConfig:
+    """[backup]: backups that this node makes by itself. Each node that has a directory here makes its own, so
+    the loss of one machine is not the loss of all backups. `respraft restore` makes a new cluster of one."""
+
+    directory: str = ""
+    """Where this node writes its backups. Use another disk than that of the data. Empty: it makes none."""
+
+    interval_s: int = limit(24 * 60 * 60, 1, 365 * 24 * 60 * 60)
+    """Seconds from one backup to the next. A restart does not change when the next one is due."""
+
+    keep: int = limit(7, 1, 100_000)
+    """How many backups of this node stay in the directory. The oldest ones are deleted after a new one is
+    complete."""
+
+    def __post_init__(self) -> None:
+        check_ranges("backup", self)
+
+
+NODE_ID_MAX: Final = (1 << 31) - 1
+_CLUSTER_ID_CHARACTERS_MAX: Final = 64
+_MEMBERS_MAX: Final = 64
+_SECRET_CHARACTERS_MIN: Final = 16
+"""An attacker who has recorded a handshake can test guesses without contacting a node. So a short secret can
+be found."""
+SECRETS_MAX: Final = 4
+"""Lines of `cluster.secret_file`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeConfig:
+    """[node]: the id, the data directory and the watchdog of this node."""
+
+    data_dir: Path
+    """Directory for the data of this node; no other node may use it. A relative path starts at the directory
+    in which the server is started."""
+
+    id: int = limit(0, 0, NODE_ID_MAX)
+    """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
+    again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
+    it."""
+
+    watchdog_s: int = limit(20, 0, 24 * 60 * 60)
+    """A node that is stuck for so many seconds in one command exits. A whole log entry may take 15 times as
+    long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
+    and pauses of the process, do not count. 0: never."""
+
+    def __post_init__(self) -> None:
+        check_ranges("node", self)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerConfig:
+    """[peer]: the port for the other nodes, and the connections to them."""
+
+    listen: str
+    """Address for the other nodes, host:port."""
+
+    tls: str = OFF
+    """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
+    that a running cluster can change to TLS. With TLS, nodes need certificates
+    that `tls.ca_file` has signed."""
+
+    advertise: str = ""
+    """Address that this node tells the other nodes, if it is not `listen`. See `client.advertise`."""
+
+    trust_network: bool = False
+    """Listen on an address that other machines can reach, without `cluster.secret`. Anybody who can reach the
+    port can then read, change and delete all data, and stop the cluster."""
+
+    queue_bytes_max: int = limit(64 * MIB, 64 * KIB, 4 * GIB)
+    """Maximum size of the messages that wait for one peer. Further messages are dropped, and Raft sends them
+    again. This limits the memory that a slow peer needs on this node."""
+
+    frame_bytes_max: int = limit(MIB, 2 * KIB, 64 * MIB)
+    """Maximum length of a frame. A connection that announces a longer one is closed."""
+
+    fragment_bytes: int = limit(256 * KIB, KIB, 32 * MIB)
+    """A longer message is sent in pieces of this size, with heartbeats between them. At 1 Gbit/s, a piece
+    takes 2 ms."""
+
+    message_bytes_max: int = limit(512 * MIB, KIB, 8 * GIB)
+    """Maximum size of a message that arrives in pieces. The largest batch must fit."""
+
+    reconnect_ms_max: int = limit(1000, 10, 60_000)
+    """Maximum pause between two attempts to connect to a peer. The pauses between the first attempts are
+    shorter."""
+
+    snapshot_bytes_per_second: int = limit(32 * MIB, 64 * KIB, 16 * GIB)
+    """Maximum speed at which a snapshot is sent to a node that is too far behind. The limit leaves disk and
+    network for the requests of clients."""
+
+    handshake_timeout_ms: int = limit(2000, 10, 60_000)
+    """How long the handshake of a new connection may take. After that, the connection is closed."""
+
+    def __post_init__(self) -> None:
+        check_ranges("peer", self)
+        check_address("peer.listen", self.listen)
+        if self.advertise:
+            check_address("peer.advertise", self.advertise)
+        if self.frame_bytes_max < 2 * self.fragment_bytes:
+            raise ConfigError(
+                f"peer.frame_bytes_max is {self.frame_bytes_max}; it must be at least twice "
+                f"peer.fragment_bytes ({self.fragment_bytes}). Otherwise peers refuse the "
+                f"pieces of long messages"
+            )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HttpConfig:
+    """[http]: metrics, health checks and the status page."""
+
+    listen: str
+    """Address for GET /metrics, /livez, /readyz and the status page at /, host:port."""
+
+    status_page: bool = True
+    """Show the state of the cluster at /. Visitors without a login see no addresses and no events."""
+
+    tls: str = OFF
+    """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
+    that programs can change to TLS. The certificate is in [tls]."""
+
+    def __post_init__(self) -> None:
+        if self.listen != NO_ADDRESS:
+            check_address("http.listen", self.listen)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberConfig:
+    """One entry of `cluster.members`: a node and its addresses."""
+
+    id: int
+    """The node's `node.id`."""
+
+    peer: str
+    """Address at which other nodes reach its peer port, host:port."""
+
+    client: str
+    """Address at which Redis clients reach it, host:port. RAFT.LEADER returns it."""
+
+    def __post_init__(self) -> None:
+        if not 1 <= self.id <= NODE_ID_MAX:
+            raise ConfigError(f"a member's id is {self.id}; it must be between 1 and {NODE_ID_MAX}")
+        check_address(f"peer of member {self.id}", self.peer)
+        if self.client != NO_ADDRESS:
+            check_address(f"client of member {self.id}", self.client)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterConfig:
+    """[cluster]: the name and the first members of the cluster. Use the same values on every node."""
+
+    id: str = ""
+    """Name of the cluster. Nodes of different clusters refuse each other. Empty: RAFT.CLUSTER INIT or JOIN
+    sets the name, and the data directory stores it."""
+
+    members: tuple[MemberConfig, ...] = ()
+    """The nodes that form the cluster at its first start. After that, the members are in the cluster's log,
+    and this list cannot change them. Without a list, the node waits for RAFT.CLUSTER INIT or RAFT.CLUSTER
+    JOIN."""
+
+    secret: str = secret(lines_max=SECRETS_MAX)
+    """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
+    Use a long random one, for example from `openssl rand -hex 32`. Without a secret, `peer.listen` must be an
+    address that only this machine can reach."""
+
+    secret_file: str = ""
+    """File that contains only the secret, in one line. Use it instead of `secret`. It should have mode 600.
+    The node notices changes of the file. To replace the secret while the cluster runs, add the new one as a
+    second line on all nodes, and then remove the old one on all nodes."""
+
+    def __post_init__(self) -> None:
+        if not self.id and self.members:
+            raise ConfigError("cluster.id is missing; a cluster with cluster.members needs a name")
+        if self.id and (
+            not 1 <= len(self.id) <= _CLUSTER_ID_CHARACTERS_MAX
+            or not self.id.isascii()
+            or not is_word(self.id)
+        ):
+            raise ConfigError(
+                f"cluster.id is {self.id!r}; it must be 1 to {_CLUSTER_ID_CHARACTERS_MAX} letters, digits, "
+                f"'-', '_' or '.'"
+            )
+        assert self.secret or not self.secret_file, "loader.py reads the file"
+        shortest = min(map(len, self.secret.split("\n")))
+        if self.secret and shortest < _SECRET_CHARACTERS_MIN:
+            raise ConfigError(
+                f"cluster.secret has {shortest} characters; it must have at least "
+                f"{_SECRET_CHARACTERS_MIN}, because an attacker can guess a shorter one. Use the output of "
+                f"`openssl rand -hex 32`"
+            )
+        if len(self.members) > _MEMBERS_MAX:
+            raise ConfigError(
+                f"cluster.members lists {len(self.members)} nodes; at most {_MEMBERS_MAX} are possible"
+            )
+        check_distinct("cluster.members", "id", (str(member.id) for member in self.members))
+        addresses = [address for member in self.members for address in (member.peer, member.client)]
+        check_distinct("cluster.members", "address", addresses)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StorageConfig:
+    """[storage]: memory for the data. There is no setting for durability: acknowledged writes are always on
+    disk."""
+
+    state_write_buffer_bytes: int = limit(128 * MIB, MIB, 4 * GIB)
+    """Memory for changes to the data before they are written to a file. A higher value gives fewer and larger
+    files, and a longer start after a crash. The default has room for about 150,000 small keys that change."""
+
+    row_cache_bytes: int = limit(32 * MIB, 64 * KIB, 1024 * GIB)
+    """Memory for keys and elements that were read lately. The default has room for 100,000 keys of 100 bytes.
+    Raise it if `row_cache_evicted_bytes` of INFO grows quickly and the machine has free memory."""
+
+    block_cache_bytes: int = limit(36 * MIB, MIB, 1024 * GIB)
+    """Memory for data that was read from disk. Raise it if the machine has free memory. Indexes and filters
+    take about 2.5 bytes of memory for each key on disk in addition."""
+
+    free_bytes_min: int = limit(128 * MIB, 0, 1024 * GIB)
+    """If less is free on the disk of a node, all nodes refuse commands that add data, with the error OOM.
+    Reading and deleting go on. 0: never."""
+
+    free_bytes_warn: int = limit(GIB, 0, 1024 * GIB)
+    """If less is free on the disk, the node logs a warning."""
+
+    compare_interval_s: int = limit(60 * 60, 0, 365 * 24 * 60 * 60)
+    """Seconds between two comparisons of all data on all nodes. A node whose data differs from that of the
+    majority stops serving clients until it has copied the data of the leader. For a comparison, each node
+    reads all its data, and uses at most a twentieth of one processor. The leader's setting counts. 0:
+    never."""
+
+    def __post_init__(self) -> None:
+        check_ranges("storage", self)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Config:
+    """The configuration of one node. Checks keys that depend on another section."""
+
+    node: NodeConfig
+    client: ClientConfig
+    peer: PeerConfig
+    http: HttpConfig
+    cluster: ClusterConfig
+    tls: TlsConfig = field(default_factory=TlsConfig)
+    raft: RaftConfig = field(default_factory=RaftConfig)
+    storage: StorageConfig = field(default_factory=StorageConfig)
+    backup: BackupConfig = field(default_factory=BackupConfig)
+    file: Path | None = field(default=None, compare=False)
+    """Where it was read from."""
+    warnings: tuple[str, ...] = field(default=(), compare=False)
+    """About keys in the file that only an earlier release uses."""
+
+    def __post_init__(self) -> None:
+        listeners = {"client.listen": self.client.listen, "peer.listen": self.peer.listen}
+        listeners["http.listen"] = self.http.listen
+        check_distinct(", ".join(listeners), "address", listeners.values())
+        member_ids = [member.id for member in self.cluster.members]
+        if member_ids and not self.node.id:
+            raise ConfigError("node.id is missing; it says which of cluster.members this node is")
+        if member_ids and self.node.id not in member_ids:
+            raise ConfigError(
+                f"node.id is {self.node.id}, but cluster.members lists only "
+                f"{', '.join(map(str, sorted(member_ids)))}; add this node to the list, or correct node.id"
+            )
+        self._check_tls()
+        proved = self.cluster.secret or self.peer.tls == REQUIRED
+        if is_exposed(self.peer.listen) and not (proved or self.peer.trust_network):
+            raise ConfigError(
+                f"peer.listen is {self.peer.listen}, which other machines can reach, and cluster.secret is "
+                f"missing. Without it, anybody who can reach this port can read and change all data. Set "
+                f"cluster.secret to the same text on every node, for example to the output of "
+                f"`openssl rand -hex 32`. Or set peer.trust_network = true if only trusted machines can "
+                f"reach the port"
+            )
+        largest_batch = self.client.query_buffer_bytes_max + self.raft.batch_bytes_max
+        if self.peer.message_bytes_max < largest_batch + MIB:
+            raise ConfigError(
+                f"peer.message_bytes_max is {self.peer.message_bytes_max}; it must be at least "
+                f"{largest_batch + MIB}, which is client.query_buffer_bytes_max plus raft.batch_bytes_max "
+                f"plus 1 MiB. Otherwise the largest command cannot be sent to the other nodes"
+            )
+
+    def _check_tls(self) -> None:
+        modes = {"client": self.client.tls, "peer": self.peer.tls, "http": self.http.tls}
+        for section, mode in modes.items():
+            if mode not in MODES:
+                raise ConfigError(f"{section}.tls is {mode!r}; it must be one of {', '.join(MODES)}")
+            if mode != OFF and not self.tls.certificate_file:
+                raise ConfigError(f"{section}.tls is {mode}, so tls.certificate_file must name a certificate")
+        if self.peer.tls != OFF and not self.tls.ca_file:
+            raise ConfigError(
+                f"peer.tls is {self.peer.tls}, so tls.ca_file must name the authority that has signed the "
+                f"certificates of all nodes. Otherwise, anybody could pass for a node"
+            )
+
+
+SECTIONS: Final[Mapping[str, type[Any]]] = {
+    "node": NodeConfig,
+    "client": ClientConfig,
+    "peer": PeerConfig,
+    "http": HttpConfig,
+    "tls": TlsConfig,
+    "cluster": ClusterConfig,
+    "raft": RaftConfig,
+    "storage": StorageConfig,
+    "backup": BackupConfig,
+}
+"""The sections of the file in their order, and their classes."""

@@ -1,0 +1,1 @@
+"""How a replicated command runs: table, context, executor, budget, ACL, MULTI and scripts."""

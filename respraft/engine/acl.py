@@ -1,0 +1,647 @@
+"""Access rules: what a user may do, in the words of ACL SETUSER.
+
+A user has a password, and one or more *selectors*. A selector names commands, keys and channels. A command is
+allowed if one selector allows it with all of its keys and channels.
+
+A user is stored as text: the rules in their normal form, as ACL LIST shows them. Later releases may have more
+commands. They are then a part of the categories, and of `+@all`.
+
+`stored_form` refuses rules that would not be read back as they are. Releases up to 0.2.0 stored such rules.
+`load_user` keeps the passwords of such a user, and those of its rights that are certain.
+"""
+
+import hmac
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import cache
+from hashlib import sha256
+from itertools import pairwise, takewhile
+from typing import Final, NamedTuple
+
+from respraft.engine.definition import INTERNAL, NO_AUTH, Args, Definition, defined
+from respraft.engine.documentation import categories, published
+from respraft.engine.glob import PatternMatcher
+from respraft.engine.key_specs import key_uses
+from respraft.resp.errors import ReplyError, quoted
+
+CATEGORIES: Final = (
+    "keyspace",
+    "read",
+    "write",
+    "set",
+    "sortedset",
+    "list",
+    "hash",
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "geo",
+    "stream",
+    "pubsub",
+    "admin",
+    "fast",
+    "slow",
+    "blocking",
+    "dangerous",
+    "connection",
+    "transaction",
+    "scripting",
+)
+"""In the order of ACL CAT."""
+
+RULES_LEVEL: Final = 2
+"""The feature level from which a rule about a category changes earlier rules about single commands, and from
+which all reads of a transaction are checked."""
+
+STORED_LEVEL: Final = 3
+"""The feature level from which only rules in their normal form are stored and loaded. From it on, a first
+argument may have any byte, and the normal form knows that RAFT commands have two spellings."""
+
+USER_BYTES_MAX: Final = 64 << 10
+"""Length of the rules of a user. Every node keeps all of them in memory."""
+
+COMMAND: Final = "command"
+KEY: Final = "key"
+CHANNEL: Final = "channel"
+"""Reasons for a denial, as in ACL LOG."""
+
+_READS: Final = 1
+_WRITES: Final = 2
+_ALL: Final = "@all"
+_HASH: Final = re.compile("[0-9a-f]{64}")
+_SPACES: Final = re.compile(rb"[\s\0]")
+
+_RAFT: Final = "raft"
+_NAMED: Final = re.compile(rb"[+-](?!@all\Z)[a-z0-9@|._-]+")
+"""A rule about a command or a category, except `@all`."""
+
+
+def _selector_form(space: bytes) -> bytes:
+    """Return an expression for the normal form of a selector, with this expression between its rules."""
+    keys = rb"(?:(?:%[RW]~|~(?!\* ))[^ ]*_)*(?:~\*_)?"
+    channels = rb"(?:&\*|resetchannels(?:_&[^ ]*)*)"
+    commands = rb"_[+-]@all(?:_[+-](?!@all\b)[^ ]+)*"
+    return (keys + channels + commands).replace(b"_", space)
+
+
+_NORMAL_FORM: Final = re.compile(
+    rb"(?:on|off)(?: nopass)?(?: (?:skip-)?sanitize-payload)?(?: #[0-9a-f]{64})* %b(?: \(%b\))*"
+    % (_selector_form(b" "), _selector_form(rb"(?<!\)) "))
+)
+
+_CHANNELS: Final = {
+    b"SUBSCRIBE": False,
+    b"SSUBSCRIBE": False,
+    b"PSUBSCRIBE": True,
+    b"PUBLISH": False,
+    b"SPUBLISH": False,
+}
+"""Commands whose arguments are channels, and whether these are patterns."""
+
+_WRONG_FORM: Final = "Syntax error"
+_UNKNOWN: Final = "Unknown command or category name in ACL"
+
+
+class Denial(NamedTuple):
+    """Why a user may not run a command."""
+
+    reason: str
+    """COMMAND, KEY or CHANNEL."""
+    object: bytes
+    """The command, the key or the channel."""
+    option: str = ""
+    """The option of SORT that reads keys which the arguments do not name."""
+
+
+class _Pattern(NamedTuple):
+    """Keys that a selector allows."""
+
+    text: bytes
+    uses: int
+    """_READS, _WRITES or both."""
+    matches: PatternMatcher
+
+
+class Selector:
+    """Commands, keys and channels that belong together."""
+
+    def __init__(self, level: int) -> None:
+        """Allow nothing. `level`: see `User`."""
+        self._level = level
+        self.all_keys = False
+        self.all_channels = False
+        self._patterns: list[_Pattern] = []
+        self._channels: dict[bytes, PatternMatcher] = {}
+        self._commands = [f"-{_ALL}"]  # In the order in which they apply.
+        self._allowed: dict[bytes, bool] = {}  # What has been found out about commands.
+
+    @property
+    def all_commands(self) -> bool:
+        """Whether every command is allowed."""
+        return self._commands == [f"+{_ALL}"]
+
+    def change(self, rule: bytes) -> None:
+        """Apply a rule. Raise ValueError with the reason if that is not possible."""
+        word, sign = rule.lower(), rule[:1]
+        if word in (b"allkeys", b"~*"):
+            self.all_keys, self._patterns = True, []
+        elif word == b"resetkeys":
+            self.all_keys, self._patterns = False, []
+        elif word in (b"allchannels", b"&*"):
+            self.all_channels, self._channels = True, {}
+        elif word == b"resetchannels":
+            self.all_channels, self._channels = False, {}
+        elif word in (b"allcommands", b"nocommands"):
+            self._change_commands(f"{'+' if word == b'allcommands' else '-'}{_ALL}")
+        elif sign in (b"~", b"%"):
+            self._add_pattern(rule)
+        elif sign == b"&":
+            self._add_channel(rule[1:])
+        elif sign in (b"+", b"-"):
+            self._change_commands(word.decode("latin-1"))
+        else:
+            raise ValueError(_WRONG_FORM)
+
+    def denial(self, definition: Definition, args: Args) -> Denial | None:
+        """Return why a command is not allowed, or None."""
+        if not self._allows(definition, args):
+            return Denial(COMMAND, definition.full_name.encode())
+        if not self.all_keys:
+            for use in key_uses(definition, args):
+                wanted = _READS * use.reads | _WRITES * use.writes
+                if not any(
+                    pattern.uses & wanted == wanted and pattern.matches.matches(use.key)
+                    for pattern in self._patterns
+                ):
+                    return Denial(KEY, use.key)
+        if not self.all_channels and definition.name in _CHANNELS:
+            end = 2 if definition.name in (b"PUBLISH", b"SPUBLISH") else len(args)
+            for channel in args[1:end]:
+                if not self.allows_channel(channel, is_pattern=_CHANNELS[definition.name]):
+                    return Denial(CHANNEL, channel)
+        return None
+
+    def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
+        """Tell whether a client may listen to a channel or pattern, or publish there."""
+        if self.all_channels or channel in self._channels:
+            return True
+        return not is_pattern and any(pattern.matches(channel) for pattern in self._channels.values())
+
+    def may_read(self, key: bytes) -> bool:
+        """Tell whether a key may be read."""
+        return self.all_keys or any(
+            pattern.uses & _READS and pattern.matches.matches(key) for pattern in self._patterns
+        )
+
+    def reads_all_keys(self) -> bool:
+        """Tell whether all keys may be read."""
+        return self.all_keys or any(
+            pattern.text == b"*" and pattern.uses & _READS for pattern in self._patterns
+        )
+
+    def describe(self) -> dict[bytes, bytes]:
+        """Return the rules for ACL GETUSER."""
+        parts = {b"commands": self._command_rules(), b"keys": self._key_rules()}
+        return {
+            name: b" ".join(rules) for name, rules in (parts | {b"channels": self._channel_rules()}).items()
+        }
+
+    def rules(self) -> list[bytes]:
+        """Return the rules in their normal form."""
+        reset = [] if self.all_channels else [b"resetchannels"]
+        return [*self._key_rules(), *reset, *self._channel_rules(), *self._command_rules()]
+
+    def _key_rules(self) -> list[bytes]:
+        rules = [_pattern_text(each) for each in self._patterns]
+        # `%RW~*` becomes `~*`, and no pattern may follow that.
+        return [b"~*"] if self.all_keys or (b"~*" in rules and self._level >= STORED_LEVEL) else rules
+
+    def _channel_rules(self) -> list[bytes]:
+        return [b"&*"] if self.all_channels else [b"&" + each for each in self._channels]
+
+    def _command_rules(self) -> list[bytes]:
+        return [rule.encode("latin-1" if self._level >= STORED_LEVEL else "utf-8") for rule in self._commands]
+
+    def _add_pattern(self, rule: bytes) -> None:
+        if self.all_keys:
+            raise ValueError(
+                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have "
+                "any effect. Try 'resetkeys' to start with an empty list of patterns"
+            )
+        letters, tilde, text = rule[1:].partition(b"~") if rule[:1] == b"%" else (b"RW", b"~", rule[1:])
+        uses = {b"R": _READS, b"W": _WRITES, b"RW": _READS | _WRITES, b"WR": _READS | _WRITES}
+        if not tilde or letters.upper() not in uses or _SPACES.search(text):
+            raise ValueError(_WRONG_FORM)
+        use = uses[letters.upper()]
+        for place, pattern in enumerate(self._patterns):
+            if pattern.text == text:
+                self._patterns[place] = pattern._replace(uses=pattern.uses | use)
+                return
+        self._patterns.append(_Pattern(text, use, PatternMatcher(text)))
+
+    def _add_channel(self, text: bytes) -> None:
+        if self.all_channels:
+            raise ValueError(
+                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not "
+                "have any effect. Try 'resetchannels' to start with an empty list of channels"
+            )
+        if _SPACES.search(text):
+            raise ValueError(_WRONG_FORM)
+        self._channels[text] = PatternMatcher(text)
+
+    def _change_commands(self, rule: str) -> None:
+        """Append a rule, and remove those that it replaces."""
+        self._allowed = {}
+        name = rule[1:]
+        if not name:
+            raise ValueError(_WRONG_FORM)
+        if name == _ALL:
+            self._commands = [rule]
+            return
+        self._commands = [
+            each for each in self._commands if each[1:] != name and not each[1:].startswith(f"{name}|")
+        ]
+        command = name.partition("|")[0]
+        before = self._commands
+        if command.startswith(_RAFT) and self._level >= STORED_LEVEL:  # Rules about other spellings count.
+            before = [each for each in before if each[1:].startswith((_RAFT, "@"))]
+        elif name[0] != "@" or self._level < RULES_LEVEL:
+            before = [each for each in before if each[1:] == command or each[1] == "@"]
+        if before[-1] not in (f"{rule[0]}{_ALL}", f"{rule[0]}{command}"):  # Otherwise it changes nothing.
+            self._commands.append(rule)
+
+    def _allows(self, definition: Definition, args: Args) -> bool:
+        """Tell whether a command is allowed, whatever its keys are."""
+        allowed = self._allowed.get(definition.name)
+        if allowed is None:
+            allowed = bool(definition.flags & NO_AUTH) or self._rules_for(definition)[-1][0] == "+"
+            self._allowed[definition.name] = allowed
+        place = 2 if definition.name.startswith(b"RAFT|") else 1
+        if allowed or len(args) <= place or (self._level < STORED_LEVEL and not args[place].isascii()):
+            return allowed
+        first = args[place].lower().decode("latin-1")
+        rules = [rule for name in _spellings(definition) if (rule := f"+{name}|{first}") in self._commands]
+        if not rules:
+            return False
+        return self._level < RULES_LEVEL or self._rules_for(definition, *rules)[-1] in rules
+
+    def _rules_for(self, definition: Definition, *others: str) -> list[str]:
+        """Return the rules about a command, and those of `others` that are there. The last one counts."""
+        named = {_ALL, *(f"@{category}" for category in categories(definition))}
+        for name in _spellings(definition):
+            named |= {name, name.partition("|")[0]}
+        return [rule for rule in self._commands if rule[1:] in named or rule in others]
+
+
+class User:
+    """A user with all rules. It does not change."""
+
+    def __init__(self, name: bytes, *, level: int = STORED_LEVEL) -> None:
+        """Begin with a user that may do nothing.
+
+        Args:
+            name: Of the user.
+            level: The feature level of the cluster. All nodes must store and allow the same, whatever their
+                release is.
+        """
+        self.name: Final = name
+        self.level: Final = level
+        self.unreadable = False
+        """The stored rules cannot be loaded. The user has those that are certain."""
+        self.doubtful: list[Selector] = []
+        """The commands that an unreadable user may have been meant to run."""
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget all rules."""
+        self.enabled = False
+        self.without_password = False
+        """Any password is right."""
+        self.passwords: list[str] = []
+        """The SHA-256 of each one, in hex."""
+        self.payloads = ""
+        """Redis has a flag about RESTORE. Here payloads are always checked, so it is only shown."""
+        self.selectors = [self.new_selector()]
+        """The first one has the rules that stand outside of parentheses."""
+
+    def new_selector(self) -> Selector:
+        """Return a selector that allows nothing."""
+        return Selector(self.level)
+
+    @property
+    def may_do_all(self) -> bool:
+        """Whether nothing is forbidden."""
+        return not self.unreadable and any(
+            selector.all_commands and selector.all_keys and selector.all_channels
+            for selector in self.selectors
+        )
+
+    @property
+    def stops_older_nodes(self) -> bool:
+        """Whether the cluster may have nodes that fail when a log entry names this user."""
+        return self.unreadable and self.level < STORED_LEVEL
+
+    def has_password(self, password: bytes) -> bool:
+        """Tell whether a password is right. The time does not tell how much of it is."""
+        given = hash_of(password)
+        found = [hmac.compare_digest(given, each) for each in self.passwords]
+        return self.enabled and (self.without_password or any(found))
+
+    def denial(self, definition: Definition, args: Args) -> Denial | None:
+        """Return why the user may not run a command, or None."""
+        if not definition.name:  # Wrong words, so it returns an error and does nothing else.
+            return None
+        denials: list[Denial] = []
+        for selector in self.selectors:
+            denial = selector.denial(definition, args) or _denial_of_patterns(selector, definition, args)
+            if denial is None:
+                return None
+            denials.append(denial)
+
+        def progress(denial: Denial) -> tuple[int, int]:
+            """Return how much of the command was allowed."""
+            place = args.index(denial.object) if denial.object in args else 0
+            return (COMMAND, KEY, CHANNEL).index(denial.reason), place
+
+        return max(denials, key=progress)
+
+    def allows_channel(self, channel: bytes, *, is_pattern: bool) -> bool:
+        """Tell whether the user may listen to a channel or a pattern."""
+        return any(selector.allows_channel(channel, is_pattern=is_pattern) for selector in self.selectors)
+
+    def may_read(self, key: bytes) -> bool:
+        """Tell whether the user may read a key with some command."""
+        return any(selector.may_read(key) for selector in self.selectors)
+
+    def flags(self) -> list[str]:
+        """Return the flags for ACL GETUSER and ACL LIST."""
+        flags = ["on" if self.enabled else "off"]
+        if self.without_password:
+            flags.append("nopass")
+        return [*flags, self.payloads] if self.payloads else flags
+
+    def rules(self) -> list[bytes]:
+        """Return the rules in their normal form. Each further selector is one rule."""
+        first, *others = [selector.rules() for selector in self.selectors]
+        words = [*self.flags(), *(f"#{password}" for password in self.passwords)]
+        return [*map(str.encode, words), *first, *(b"(%b)" % b" ".join(other) for other in others)]
+
+    def text(self) -> bytes:
+        """Return the rules as ACL LIST shows them."""
+        return b" ".join(self.rules())
+
+
+def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
+    """Return a user with more rules.
+
+    Args:
+        user: Stays as it is.
+        rules: In the order in which they apply.
+        known_only: Refuse commands and categories that this release does not know.
+
+    Raises:
+        ReplyError: A rule is wrong.
+    """
+    try:
+        copy = _parsed(user.name, user.text(), user.level)
+    except ValueError:
+        raise unreadable_error(user.name) from None
+    for rule in _joined(rules):
+        try:
+            if known_only:
+                _check_names(rule, user.level)
+            _change(copy, rule)
+        except ValueError as error:
+            shown = quoted(rule) if rule[:1] not in (b">", b"<") else "(a password)"
+            raise ReplyError("ERR", f"Error in ACL SETUSER modifier '{shown}': {error}") from None
+    if len(copy.text()) > USER_BYTES_MAX:
+        raise ReplyError("ERR", f"the rules of a user may have {USER_BYTES_MAX} bytes at most")
+    return copy
+
+
+def stored_form(user: User) -> bytes:
+    """Return the text that the state keeps of a user.
+
+    Raises:
+        ReplyError: Other rules, or none, would be loaded from it.
+    """
+    text = user.text()
+    has_same_rules = is_normal(text) and list(_split(text)) == user.rules()
+    if has_same_rules and not load_user(user.name, text, level=user.level).unreadable:
+        return text
+    raise ReplyError(
+        "ERR",
+        f"the rules of user '{quoted(user.name)}' cannot be stored, because they would be loaded as other "
+        "rules. No rule may contain a space, end with ')' inside a selector, or add a pattern to '%RW~*'",
+    )
+
+
+def load_user(name: bytes, text: bytes, *, level: int) -> User:
+    """Return the user that `User.text` has described, or one that is `unreadable`."""
+    if level < STORED_LEVEL or is_normal(text):
+        with suppress(ValueError, ReplyError):
+            return _parsed(name, text, level)
+    return _salvaged(name, text, level)
+
+
+def unreadable_error(name: bytes) -> ReplyError:
+    """Return the error for what an unreadable user prevents while some nodes have an older release."""
+    return ReplyError(
+        "ERR",
+        f"the stored rules of user '{quoted(name)}' cannot be loaded. Repair the user with ACL SETUSER or "
+        "ACL DELUSER, or upgrade all nodes",
+    )
+
+
+def is_normal(text: bytes) -> bool:
+    """Tell whether stored rules have the normal form. That is much quicker than to load them."""
+    return _NORMAL_FORM.fullmatch(text) is not None
+
+
+def hash_of(password: bytes) -> str:
+    """Return what is stored of a password."""
+    return sha256(password).hexdigest()
+
+
+def has_spaces(name: bytes) -> bool:
+    """Tell whether a name cannot be that of a user."""
+    return _SPACES.search(name) is not None
+
+
+@cache
+def all_categories() -> dict[str, frozenset[str]]:
+    """Return the categories of all commands, also of those that respraft refuses."""
+    found = {name: frozenset(facts["categories"]) for name, facts in published().items()}
+    return found | {
+        definition.full_name: frozenset(categories(definition))
+        for definition in defined()
+        if definition.full_name not in found and not definition.flags & INTERNAL
+    }
+
+
+def _spellings(definition: Definition) -> tuple[str, ...]:
+    """Return the names that rules may have for a command: `raft|node` and `raft.node` are one command."""
+    name = definition.full_name
+    if name.startswith((f"{_RAFT}|", f"{_RAFT}.")):
+        word = name[len(_RAFT) + 1 :]
+        subcommand = f"{_RAFT}|{word}".upper().encode()
+        if any(each.name == subcommand for each in defined()):
+            return f"{_RAFT}|{word}", f"{_RAFT}.{word}"
+    return (name,)
+
+
+def _parsed(name: bytes, text: bytes, level: int) -> User:
+    user = User(name, level=level)
+    for rule in _split(text):
+        _change(user, rule)
+    return user
+
+
+def _salvaged(name: bytes, text: bytes, level: int) -> User:
+    """Return a user with the part of unreadable rules that is certain.
+
+    Flags, passwords, keys and channels come first, and contain no spaces. But any word behind `+select|0` may
+    be the rest of this argument, and a selector may seem to end too early. So from the first such rule on,
+    only words that forbid something count. `-@all` is no such word: it can only be the first command rule.
+    """
+    words = text.split(b" ")
+    certain = list(takewhile(_is_certain, words))
+    rest = words[len(certain) :]
+    in_selector = bool(rest) and rest[0][:1] == b"("
+    denials = [] if in_selector else [word for word in rest if word[:1] == b"-" and _NAMED.fullmatch(word)]
+    user = User(name, level=level)
+    for word in (*certain, *denials):
+        with suppress(ValueError, ReplyError):
+            _change(user, word)
+    user.unreadable, user.doubtful = True, _commands_in(words, level)
+    return user
+
+
+def _is_certain(word: bytes) -> bool:
+    has_argument = word[:1] == b"+" and b"|" in word and word[1:].decode("latin-1") not in published()
+    return word[:1] != b"(" and not has_argument
+
+
+def _commands_in(words: list[bytes], level: int) -> list[Selector]:
+    """Return selectors with the commands that unreadable rules allow if each word is taken for a rule."""
+    selectors: list[Selector] = []
+    begins = True
+    for word in words:
+        begins = begins or word[:1] == b"("
+        rule = word.rstrip(b")")
+        if begins and rule in (b"+@all", b"-@all"):
+            selectors.append(Selector(level))
+            selectors[-1].change(rule)
+            begins = False
+        elif selectors and _NAMED.fullmatch(rule):
+            selectors[-1].change(rule)
+    return selectors
+
+
+def _change(user: User, rule: bytes) -> None:
+    """Apply a rule to a user that nobody else has. Raise ValueError if that is not possible."""
+    word, sign, rest = rule.lower(), rule[:1], rule[1:]
+    if not rule:
+        return
+    if word in (b"on", b"off"):
+        user.enabled = word == b"on"
+    elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
+        user.payloads = word.decode()
+    elif word in (b"nopass", b"resetpass"):
+        user.without_password, user.passwords = word == b"nopass", []
+    elif sign in (b">", b"#"):
+        password = hash_of(rest) if sign == b">" else _hash(rest)
+        user.without_password = False
+        if password not in user.passwords:
+            user.passwords.append(password)
+    elif sign in (b"<", b"!"):
+        password = hash_of(rest) if sign == b"<" else _hash(rest)
+        if password not in user.passwords:
+            raise ValueError("The password you are trying to remove from the user does not exist")
+        user.passwords.remove(password)
+    elif sign == b"(" and rule[-1:] == b")":
+        selector = user.new_selector()
+        for part in rule[1:-1].split():
+            selector.change(part)
+        user.selectors.append(selector)
+    elif word == b"clearselectors":
+        del user.selectors[1:]
+    elif word == b"reset":
+        user.reset()
+    else:
+        user.selectors[0].change(rule)
+
+
+def _hash(text: bytes) -> str:
+    password = text.decode("latin-1")
+    if not _HASH.fullmatch(password):
+        raise ValueError(
+            "The password hash must be exactly 64 characters and contain only lowercase hexadecimal "
+            "characters"
+        )
+    return password
+
+
+def _check_names(rule: bytes, level: int) -> None:
+    """Raise ValueError if a rule names a command or a category that does not exist, or a wrong argument."""
+    if rule[:1] == b"(":
+        for part in rule[1:-1].split():
+            _check_names(part, level)
+    if rule[:1] not in (b"+", b"-"):
+        return
+    known = all_categories()
+    name = rule[1:].decode("latin-1").lower()
+    if name == _ALL or name in known or (name[:1] == "@" and name[1:] in CATEGORIES):
+        return
+    if any(each.startswith(f"{name}|") for each in known):  # RAFT and SENTINEL
+        return
+    command, _, argument = name.rpartition("|")
+    if command not in known or rule[:1] == b"-":
+        raise ValueError(_UNKNOWN)
+    if "|" in command:
+        raise ValueError("Allowing first-arg of a subcommand is not supported")
+    if not argument:
+        raise ValueError(_WRONG_FORM)
+    if any(each.startswith(f"{command}|") for each in known):
+        raise ValueError(_UNKNOWN)
+    if _SPACES.search(rule):
+        raise ValueError("A first argument can't contain spaces or null characters")
+    if level < STORED_LEVEL and not rule.isascii():
+        raise ValueError(f"A first argument that is not ASCII needs feature level {STORED_LEVEL}")
+
+
+def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
+    """Join the words of a selector that came as several arguments."""
+    begun: list[bytes] = []
+    for rule in rules:
+        if not begun and (rule[:1] != b"(" or rule[-1:] == b")"):
+            yield rule
+            continue
+        begun.append(rule)
+        if rule[-1:] == b")":
+            yield b" ".join(begun)
+            begun = []
+    if begun:
+        raise ReplyError("ERR", f"Unmatched parenthesis in acl selector starting at '{quoted(begun[0])}'.")
+
+
+def _split(text: bytes) -> Iterator[bytes]:
+    """Return the rules of a normal form."""
+    return _joined(text.split(b" "))
+
+
+def _denial_of_patterns(selector: Selector, definition: Definition, args: Args) -> Denial | None:
+    """SORT reads keys that its arguments do not name, so it needs a selector that can read all keys."""
+    if definition.name not in (b"SORT", b"SORT_RO") or selector.reads_all_keys():
+        return None
+    for option, pattern in pairwise(args[2:]):
+        word = option.upper()
+        if word == b"GET" or (word == b"BY" and b"*" in pattern):
+            return Denial(KEY, pattern, word.decode())
+    return None
+
+
+def _pattern_text(pattern: _Pattern) -> bytes:
+    signs = {_READS: b"%R~", _WRITES: b"%W~"}
+    return signs.get(pattern.uses, b"~") + pattern.text

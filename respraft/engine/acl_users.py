@@ -1,0 +1,242 @@
+"""Users in the replicated state, and who has sent a command.
+
+A batch may have commands of many users. A command of the user `default` is in the batch as the client sent
+it. A command of another user has that user's name in front:
+
+    AS alice SET key value
+
+Every node checks the access when it applies the command. So after a change of the rules, no node executes a
+command that they forbid. The node of the client has checked it before, but may not have known the last
+change.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from respraft.engine.acl import (
+    COMMAND,
+    KEY,
+    RULES_LEVEL,
+    STORED_LEVEL,
+    Denial,
+    User,
+    is_normal,
+    load_user,
+)
+from respraft.engine.context import Context
+from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
+from respraft.keyspace.system_tables import Texts
+from respraft.replica.columns import Columns
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
+
+AS: Final = b"AS"
+"""First word of a command that names its user. What a client sends under this name never gets into a
+batch."""
+
+DEFAULT: Final = b"default"
+"""The user of connections that have not logged in as another one."""
+
+
+class Users:
+    """The users of a state, with their rules."""
+
+    def __init__(self, texts: Texts) -> None:
+        """Read the rules when they are needed."""
+        self._texts = texts
+        self.level = 1
+        """Feature level of the cluster."""
+        self._changes = -1
+        self._users: dict[bytes, User] = {}  # Only users that exist, because clients choose the names.
+        self._names: frozenset[bytes] | None = None
+        self._limited_default: User | None = None
+        self._unreadable: list[bytes] = []
+        self._examined = (-1, 0)  # `changes` and the level when `_unreadable` was made.
+
+    def __getitem__(self, name: bytes) -> User | None:
+        """Return a user, or None. The row cache keeps the name until the next log entry or read."""
+        self._renew()
+        user = self._users.get(name)
+        if user is None:
+            text = self._texts.get(name)
+            if text is not None:
+                user = self._users[name] = load_user(name, text, level=self.level)
+        return user
+
+    def has(self, name: bytes) -> bool:
+        """Tell whether a user is stored. No cache keeps the name."""
+        self._renew()
+        if self._names is None:
+            self._names = frozenset(self._texts.names())
+        return name in self._names
+
+    @property
+    def unreadable(self) -> list[bytes]:
+        """The names of the users whose stored rules cannot be loaded, sorted."""
+        changes, level = self._examined
+        if changes != self.changes:
+            self._examined = (self.changes, self.level)
+            names = self._unreadable if level >= STORED_LEVEL else self.names()  # No others can be added.
+            self._unreadable = [name for name in names if self._is_unreadable(name)]
+        return self._unreadable
+
+    def _is_unreadable(self, name: bytes) -> bool:
+        text = self._texts.get(name)
+        user = None if text is None or is_normal(text) else self[name]
+        return user is not None and user.unreadable
+
+    @property
+    def limited_default(self) -> User | None:
+        """The user `default`, if it may not do everything."""
+        self._renew()
+        return self._limited_default
+
+    @property
+    def changes(self) -> int:
+        """A number that grows with each change, also of what the rules mean."""
+        return self._texts.changes + self.level
+
+    def names(self) -> list[bytes]:
+        """Return the names of all users whose rules are stored, sorted."""
+        return sorted(self._texts.names())
+
+    def _renew(self) -> None:
+        if self._changes != self.changes:
+            self._changes = self.changes
+            self._users, self._names = {}, None
+            user = self[DEFAULT]
+            self._limited_default = None if user is None or _is_unchecked(user) else user
+
+
+def _is_unchecked(default: User) -> bool:
+    """Tell whether the commands of the user `default` run without a check when they are applied.
+
+    If its rules are unreadable, older releases execute and acknowledge the writes of open connections. These
+    must replay. So only the client's node checks them (`Accounts`).
+    """
+    return default.may_do_all or default.stops_older_nodes
+
+
+def attributed(user: User, definition: Definition, args: Args) -> Args:
+    """Return a command of a user as it goes into a batch, or to the machine.
+
+    Reads need no name: they run on the client's own node, which checks them. But a script may run any
+    command.
+    """
+    return args if user.name == DEFAULT or not needs_check(definition) else [AS, user.name, *args]
+
+
+def all_attributed(user: User, commands: list[Args]) -> list[Args]:
+    """Return the commands of a transaction as they go into a batch, or to the machine.
+
+    The rules may have changed since the client has sent them. So reads are checked again, too.
+    """
+    if user.name == DEFAULT and _is_unchecked(user):
+        return commands
+    return [[AS, user.name, *args] for args in commands]
+
+
+def original(args: Args) -> Args:
+    """Return a command as the client sent it."""
+    return args[2:] if args[0] == AS else args
+
+
+class Access:
+    """Checks the commands of a batch before they run."""
+
+    def __init__(
+        self,
+        users: Users,
+        find: Callable[[Args], Definition],
+        find_all: Callable[[Sequence[Args]], list[Definition]],
+    ) -> None:
+        """Check against `users`. `find` returns the definition of a command, and `find_all` those of many."""
+        self._users = users
+        self._find = find
+        self._find_all = find_all
+        self.attributed: Final = Definition(name=AS, arity=-3, kind=Kind.WRITE, function=_unchecked)
+        """The definition of commands that name their user, until `check` has replaced it."""
+
+    def check(
+        self, commands: Sequence[Args], definitions: list[Definition], *, inside: bool
+    ) -> tuple[Sequence[Args], list[Definition], list[User | None]]:
+        """Return the commands without the names, their definitions, and the user of each one.
+
+        A command that is not allowed gets a definition that refuses it. A user who may do everything is None,
+        and no users means that none of them is limited.
+
+        Args:
+            commands: Of a batch, or of a transaction.
+            definitions: One for each command.
+            inside: It is a transaction. Nobody else checks its reads after a change of the rules.
+        """
+        default = self._users.limited_default
+        all_checked = inside and self._users.level >= RULES_LEVEL
+        # isinstance() also accepts lists if `Columns` is compiled, because lists are registered as sequences.
+        if type(commands) is Columns and commands.name == AS:
+            columns = self._plain_columns(commands)
+            if columns is not None:
+                return columns, self._find_all(columns), []
+        plain: list[Args] = []
+        users: list[User | None] = []
+        found: list[Definition] = []
+        for args, given in zip(commands, definitions, strict=True):
+            definition, user = given, default
+            if definition is self.attributed:
+                name, args = args[1], args[2:]  # noqa: PLW2901
+                definition, user = self._find(args), self._users[name]
+                if user is None and name != DEFAULT:
+                    definition = _REFUSED_USER
+            if user is not None and user.may_do_all:
+                user = None
+            if user is not None and (all_checked or given is self.attributed or needs_check(definition)):
+                denial = user.denial(definition, args)
+                if denial is not None:
+                    definition = _refusing(definition, denial)
+            plain.append(args)
+            users.append(user)
+            found.append(definition)
+        return plain, found, users
+
+    def _plain_columns(self, commands: Columns) -> Columns | None:
+        """Return the commands if all are the same command of one user, who may do everything."""
+        names, words, *arguments = commands.arguments
+        user = self._users[names[0]]
+        alike = bool(arguments) and len(set(names)) == len(set(words)) == 1
+        return Columns(words[0], arguments) if alike and user is not None and user.may_do_all else None
+
+
+def needs_check(definition: Definition) -> bool:
+    """Tell whether the access is checked when the command runs."""
+    return not definition.flags & INTERNAL and (definition.kind is Kind.WRITE or definition.flags & CALLS > 0)
+
+
+def refuse(definition: Definition, denial: Denial) -> ReplyError:
+    """Return the error for a command that its user may not run."""
+    if denial.option:
+        return ReplyError(
+            "ERR", f"{denial.option} option of SORT denied due to insufficient ACL permissions."
+        )
+    if denial.reason == COMMAND:
+        what = f"run the '{definition.full_name}' command"
+    else:
+        what = f"access one of the {'keys' if denial.reason == KEY else 'channels'} used as arguments"
+    return ReplyError("NOPERM", f"this user has no permissions to {what}")
+
+
+def _refusing(definition: Definition, denial: Denial) -> Definition:
+    def function(_context: Context, _args: Args) -> Reply:
+        raise refuse(definition, denial)
+
+    return Definition(name=definition.name, arity=-1, kind=definition.kind, function=function)
+
+
+def _deleted(_context: Context, _args: Args) -> Reply:
+    raise ReplyError("NOPERM", "the user of this connection was deleted. Log in again")
+
+
+def _unchecked(_context: Context, _args: Args) -> Any:
+    raise AssertionError("`Access.check` replaces this definition")
+
+
+_REFUSED_USER: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_deleted)

@@ -1,0 +1,105 @@
+"""How commands like BLPOP and XREAD wait for their keys."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from math import isnan, nan
+from typing import Final, TypeAlias
+
+from respraft.engine.arguments import parse_pop_options
+from respraft.engine.numbers import INT64_MAX, parse_double
+from respraft.keyspace.record import LIST, STREAM
+from respraft.resp.errors import ReplyError, syntax_error
+
+PLAIN_DIGITS: Final = 9
+"""A timeout of so many digits at most is a whole number of seconds, and needs no further check."""
+
+ForKeys: TypeAlias = Callable[[list[bytes], Sequence[int], int], list[bytes]]
+"""Takes a command, positions among its keys, and the number of its keys. Returns a command."""
+
+_SIDES: Final = (b"LEFT", b"RIGHT")
+
+
+@dataclass(frozen=True, slots=True)
+class Waits:
+    """How a command waits for its keys.
+
+    The function of the command never waits: it returns nil if it finds nothing. Then its client waits, and
+    the function runs again (`server/clients/blocking.py`).
+    """
+
+    timeout: Callable[[list[bytes]], float | None]
+    """Returns the time in ms. 0: for ever. None: the command does not wait. May raise ReplyError."""
+    type: int
+    """The type of the keys. Keys of other types do not concern the client."""
+    takes: Callable[[list[bytes]], int]
+    """Returns how many elements a call takes from a key at most. 0: it has a reply whatever its keys hold.
+    Raises ReplyError for invalid arguments."""
+    for_keys: ForKeys | None = None
+    """Returns the command for these of its keys, in this order. None: the command waits only for its first
+    key, as BLMOVE does."""
+    group: Callable[[list[bytes]], bytes] | None = None
+    """Returns the consumer group. The wait ends with an error when a key or its group is deleted."""
+    after: Callable[[list[bytes], int, int], bytes] | None = None
+    """For a command that only reads a stream: takes the command, the position of a key and the number of
+    keys. Returns the id after which it wants entries."""
+
+    def may_wait(self, args: list[bytes]) -> bool:
+        """Tell whether a call may have to wait. Also true for an invalid timeout, which is refused later."""
+        if self.type != STREAM:
+            return True  # Only XREAD and XREADGROUP have an option for it.
+        try:
+            return self.timeout(args) is not None
+        except ReplyError:
+            return True
+
+
+def parse_timeout(text: bytes) -> float:
+    """Return how long a command waits, in milliseconds. The text has seconds."""
+    if len(text) <= PLAIN_DIGITS and text.isdigit():
+        return int(text) * 1000.0
+    try:
+        timeout_ms = parse_double(text) * 1000
+    except ReplyError:
+        timeout_ms = nan
+    if isnan(timeout_ms):
+        raise ReplyError("ERR", "timeout is not a float or out of range")
+    if not 0 <= timeout_ms <= INT64_MAX:  # Redis says the same for a number that is too large.
+        raise ReplyError("ERR", "timeout is negative")
+    return timeout_ms
+
+
+def waits_for(kind: int, position: int) -> Waits:
+    """Describe a command that waits for elements of a type, with the timeout at a position."""
+
+    def timeout(args: list[bytes]) -> float:
+        return parse_timeout(args[position])
+
+    if position == -1:
+        return Waits(timeout, kind, lambda _args: 1, _pop_for_keys)
+    if position == 1:
+        sides = _SIDES if kind == LIST else (b"MIN", b"MAX")
+        return Waits(timeout, kind, partial(_count_of, sides), _counted_pop_for_keys)
+    return Waits(timeout, kind, _moved)
+
+
+def _count_of(sides: tuple[bytes, bytes], args: list[bytes]) -> int:
+    """Return the COUNT of BLMPOP or BZMPOP."""
+    return parse_pop_options(args[1:], sides)[2]
+
+
+def _moved(args: list[bytes]) -> int:
+    """Return how many elements BLMOVE or BRPOPLPUSH takes."""
+    if any(word.upper() not in _SIDES for word in args[3:-1]):
+        raise syntax_error()
+    return 1
+
+
+def _pop_for_keys(args: list[bytes], places: Sequence[int], _count: int) -> list[bytes]:
+    """Return BLPOP key [key ...] timeout for some keys. A try does not wait, so it needs no timeout."""
+    return [args[0], *[args[1 + place] for place in places], b"0"]
+
+
+def _counted_pop_for_keys(args: list[bytes], places: Sequence[int], count: int) -> list[bytes]:
+    """Return BLMPOP timeout numkeys key [key ...] LEFT for some keys."""
+    return [*args[:2], b"%d" % len(places), *[args[3 + place] for place in places], *args[3 + count :]]

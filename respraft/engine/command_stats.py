@@ -1,0 +1,214 @@
+"""Measures commands: how often they run, how long they take, and which ones are slow.
+
+The clock is read twice for each call of the machine, and not for each command. The commands of one call share
+its time, and so do the commands of a transaction. If a call was slow, the command that did the most work in
+it counts as the slow one (`heavy`). So a command that runs alone, as on a node with little load, is measured
+exactly.
+
+The time of a command is the time that it keeps this node busy, without waiting for other nodes. A write runs
+on every node, so every node counts it. The commands of a script are counted, and their time belongs to the
+script.
+"""
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from itertools import accumulate
+from operator import itemgetter
+from typing import Final
+
+from respraft.engine.acl_users import AS, original
+from respraft.engine.definition import Args, Definition
+from respraft.engine.key_stats import LargeCollections, Lookups
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.replica.columns import Columns
+from respraft.resp.errors import ReplyError
+from respraft.watchdog.activity import Activity
+
+HEAVY_ELEMENTS: Final = 1000
+HEAVY_BYTES: Final = 256 << 10
+"""A command that looks at more than this may be the reason for a slow call."""
+
+BUCKETS: Final = 32
+"""Of a histogram. Bucket n has the calls that took less than 2 ** n microseconds."""
+
+NAMES_MAX: Final = 2000
+"""Names that are counted. Only a faulty node sends so many."""
+
+SLOW_MAX: Final = 1000
+"""Commands of one call that are reported as slow: the last ones. With a limit of 0 us, all are slow."""
+
+_SCRIPTS: Final = (b"EVAL", b"EVALSHA", b"FCALL", b"EVAL_RO", b"EVALSHA_RO", b"FCALL_RO")
+
+_name_of: Final = itemgetter(0)
+
+_log: Final = logging.getLogger("respraft.commands")
+
+
+class Usage:
+    """How one command was used."""
+
+    __slots__ = ("calls", "failed", "histogram", "rejected", "took_us", "untimed")
+
+    def __init__(self) -> None:
+        self.calls = 0
+        """Calls whose time was measured."""
+        self.untimed = 0
+        """Other calls, such as those of scripts."""
+        self.failed = 0
+        """Calls of both kinds that replied with an error."""
+        self.rejected = 0
+        """Requests that were refused before they ran. They are not calls."""
+        self.took_us = 0.0
+        self.histogram = [0] * BUCKETS
+
+    def count(self, calls: int, each_us: float) -> None:
+        """Add calls that took equally long."""
+        self.calls += calls
+        self.took_us += calls * each_us
+        self.histogram[min(int(each_us).bit_length(), BUCKETS - 1)] += calls
+
+    def add(self, other: "Usage") -> None:
+        """Add the calls of another command."""
+        self.calls += other.calls
+        self.untimed += other.untimed
+        self.failed += other.failed
+        self.rejected += other.rejected
+        self.took_us += other.took_us
+        self.histogram = [one + two for one, two in zip(self.histogram, other.histogram, strict=True)]
+
+    def percentile_us(self, percent: float) -> int:
+        """Return a time in which so many of the calls have ended. It is up to twice too high."""
+        ended = accumulate(self.histogram)
+        return next(1 << place for place, total in enumerate(ended) if 100 * total >= percent * self.calls)
+
+
+class Meter:
+    """See the module's docstring."""
+
+    def __init__(self, clock_s: Callable[[], float] = lambda: 0.0) -> None:
+        """Begin without calls.
+
+        Args:
+            clock_s: A clock for short times. By default nothing takes time, so runs can be repeated.
+        """
+        self.clock_s: Final = clock_s
+        self.slow_us = 1 << 62
+        """From how many microseconds on a command is slow."""
+        self.on_slow: Callable[[Args, int], None] = lambda _args, _took_us: None
+        """Gets a slow command, and its time in microseconds."""
+        self.lookup: Callable[[bytes], Definition | None] = lambda _name: None
+        """Tells which commands have subcommands."""
+        self.large: Final = LargeCollections()
+        self.lookups: Final = Lookups()
+        self.activity: Final = Activity()
+        self.internal_errors = 0
+        """Commands that have failed because of a defect of respraft."""
+        self._logged_errors: set[tuple[str, str]] = set()
+        self.heavy: list[Args] = []
+        """Commands of the present call that did much work, in order."""
+        self.inside: list[Sequence[Args]] = []
+        """Commands of each transaction in the present call."""
+        self._usage: dict[bytes, Usage] = {}
+
+    def count(self, commands: Sequence[Args], start_s: float) -> None:
+        """Count the commands of a call of the machine that began at `start_s`."""
+        number = len(commands)
+        if not number:
+            return
+        took_us = (self.clock_s() - start_s) * 1_000_000
+        each_us = took_us / (number + sum(map(len, self.inside)))
+        self._add(commands, each_us)
+        for transaction in self.inside:
+            self._add(transaction, each_us)
+        if took_us >= self.slow_us:
+            self._tell(commands, took_us, each_us)
+        self.inside = []
+        if self.heavy:
+            self.heavy = []
+
+    def _add(self, commands: Sequence[Args], each_us: float) -> None:
+        containers: set[bytes] = set()
+        for name, calls in _names_of(commands).items():
+            definition = self.lookup(name)
+            if definition is not None and definition.subcommands:
+                containers.add(name)
+            else:
+                self.of(name.upper()).count(calls, each_us)
+        if containers:
+            for args in map(original, commands):
+                if args[0] in containers:
+                    self.of(b"|".join(args[:2]).upper()).count(1, each_us)
+
+    def of(self, name: bytes) -> Usage:
+        """Return the counters of a command by its upper-case name, such as `GET` or `CLIENT|LIST`."""
+        usage = self._usage.get(name)
+        if usage is None:
+            usage = Usage()
+            if name and len(self._usage) < NAMES_MAX:
+                self._usage[name] = usage
+        return usage
+
+    def count_failure(self, definition: Definition, reply: object) -> None:
+        """Count a call as failed if its reply is an error."""
+        if isinstance(reply, ReplyError):
+            self.of(definition.name).failed += 1
+
+    def count_internal_error(self, place: str, error: Exception) -> None:
+        """Count an exception that only a defect can raise. Log each kind of it once for each place."""
+        self.internal_errors += 1
+        kind = type(error).__name__
+        if (place, kind) not in self._logged_errors:
+            self._logged_errors.add((place, kind))
+            _log.error(
+                "internal error in %s (%s). This is a defect of respraft: report it with the traceback in "
+                "this node's log",
+                place,
+                kind,
+                exc_info=error,
+            )
+
+    def count_untimed(self, definition: Definition, reply: object) -> None:
+        """Count a call whose time was not measured."""
+        self.of(definition.name).untimed += 1
+        self.count_failure(definition, reply)
+
+    def reset(self) -> None:
+        """Forget all calls."""
+        self._usage = {}
+
+    def usage(self) -> dict[str, Usage]:
+        """Return how the commands were used, by name in lower case."""
+        return {name.decode("latin-1").lower(): self._usage[name] for name in sorted(self._usage)}
+
+    def _tell(self, commands: Sequence[Args], took_us: float, each_us: float) -> None:
+        if each_us >= self.slow_us:
+            ran = [args for part in (commands, *self.inside) for args in part if args[0] != TRANSACTION]
+            for args in ran[-SLOW_MAX:]:
+                self.on_slow(original(args), round(each_us))
+            return
+        guilty = commands if len(commands) == 1 else self.heavy
+        if not guilty and any(name.upper() in _SCRIPTS for name in _names_of(commands)):
+            guilty = [args for args in commands if original(args)[0].upper() in _SCRIPTS]
+        for args in guilty[:1]:
+            self.on_slow(original(args), round(took_us))
+
+
+def _names_of(commands: Sequence[Args]) -> Mapping[bytes, int]:
+    """Count the commands by name, as the clients have sent it."""
+    if isinstance(commands, Columns):
+        if commands.name != AS:
+            return {commands.name: len(commands)}
+        return Counter(commands.arguments[1])
+    if len(commands) == 1:
+        name = commands[0][0]
+        return {name if name != AS else commands[0][2]: 1}
+    names = list(map(_name_of, commands))
+    # A transaction may have no commands.
+    if names and names[0] != AS and names.count(names[0]) == len(names):  # Without a hash of each name.
+        return {names[0]: len(names)}
+    counts: dict[bytes, int] = {}
+    for args in commands:
+        name = original(args)[0]
+        counts[name] = counts.get(name, 0) + 1
+    return counts

@@ -1,0 +1,512 @@
+"""What a command function sees: the keyspace and the time.
+
+A command function is `fn(context, args) -> reply`. args[0] is its name. It is synchronous and deterministic.
+To refuse a command it raises ReplyError, and everything that it wrote is undone. All commands use one
+Context, one after the other, so a function must not keep it. It must not write while it iterates.
+
+* `now_ms` is the log's time for writes, and the read's own time for reads. A key has expired exactly when its
+  deadline is at or before `now_ms`. No method here shows an expired key.
+* A write is in memory only. Reads see the writes before them in the same log entry.
+* Keys are in the order of their places (`keyspace/record.py`), which is the same on every node.
+"""
+
+import random
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
+
+from respraft.engine.budget import BYTES_LEVEL, COMMAND_BYTES_MAX, REVISIONS_LEVEL
+from respraft.engine.effect_types import KeyEffect, Message
+from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
+from respraft.engine.key_stats import LargeCollections, Lookups
+from respraft.keyspace import strings
+from respraft.keyspace.collection import Value
+from respraft.keyspace.database import Database
+from respraft.keyspace.hashes import Hash
+from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.record import (
+    ELEMENTS,
+    EXPIRES,
+    HAS_REFERENCE,
+    INLINE_BYTES_MAX,
+    NO_DEADLINE,
+    STRING,
+    VALUE_AT,
+    Record,
+    deadline_of,
+    decode_record,
+    encode_length,
+    encode_record,
+    end_of_life,
+    has_lost_all_parts,
+    plain_header,
+    refer,
+    reference_of,
+    type_of,
+    value_start,
+)
+from respraft.resp.errors import ReplyError, no_such_key, string_too_long, too_big, wrong_type
+
+
+class DeadlineAhead(Exception):
+    """A key has expired by the read's clock, and not by the log's time. Command functions let it pass."""
+
+
+_Value = TypeVar("_Value", bound=Value)
+
+
+class Context:
+    """See the module's docstring."""
+
+    __slots__ = (
+        "_keyspace",
+        "_own_draws",
+        "budget",
+        "bytes_left",
+        "call",
+        "call_any",
+        "data",
+        "database",
+        "draws",
+        "effects",
+        "entry_bytes_left",
+        "entry_work_left",
+        "executed",
+        "inside",
+        "large",
+        "level",
+        "log_time_ms",
+        "long_reads",
+        "lookups",
+        "now_ms",
+        "receivers",
+        "request",
+        "revision",
+        "scripting",
+        "step",
+        "user",
+        "work_left",
+        "work_max",
+    )
+
+    def __init__(
+        self,
+        keyspace: Keyspace,
+        own_draws: random.Random,
+        large: LargeCollections | None = None,
+        lookups: Lookups | None = None,
+    ) -> None:
+        self.now_ms = 0
+        """The time for this command, Unix ms."""
+        self.database = 0
+        """Number of the database that the command was sent to, 0 to 15."""
+        self.call: Callable[[list[bytes]], Any]
+        """Runs another command as a part of this one. Returns its reply, or the refusal."""
+        self.receivers: Callable[[int, bytes], int]
+        """See `publish`."""
+        self.call_any: Callable[[list[bytes]], Any]
+        """The same for RAFT.IF and RAFT.ONCE: the command may itself call others."""
+        self.executed = keyspace.executed
+        self.budget = keyspace.budget
+        """Rows charge it by themselves. A command calls it before it multiplies elements."""
+        self.scripting: Any
+        """What scripts need (`scripting.py`)."""
+        self.user: Any = None
+        """Who runs the command (`access_rules.User`). None: somebody who may do everything."""
+        self.data: Database = keyspace.databases[0]
+        """This database. The methods here work on it."""
+        self.revision = 0
+        """(Log index << 20) | position of the command in its entry; 0 in reads."""
+        self.step = 1
+        """How much larger the revision of the next command is. 0 in a transaction, whose writes have one
+        revision."""
+
+        # For the code that runs commands.
+        self.log_time_ms = 0
+        self.level, self.inside = 1, False  # Feature level; whether the command is a part of another one.
+        self.work_left, self.work_max, self.bytes_left = 0, 0, COMMAND_BYTES_MAX
+        # Work and bytes left for this log entry, including its scripts. Below 0, the entry ends early.
+        self.entry_work_left = self.entry_bytes_left = 0
+        self.effects = Effects()
+        self.large = large or LargeCollections()
+        self.lookups = lookups or Lookups()
+        self.request: list[bytes] = []
+        """The original arguments of the running read. `id(request)` identifies the read across turns."""
+        self.long_reads: dict[int, Any] | None = None
+        """What long reads have so far (`sliced_reads.py`). None: no read may need more turns."""
+        self._keyspace, self._own_draws = keyspace, own_draws
+        self.draws = 0, own_draws
+        """The last revision that has used `random`, and what it draws from."""
+
+    def use(self, database: int) -> None:
+        """Select the database of the next command. Command functions do not call this."""
+        self.database = database
+        self.data = self._keyspace.databases[database]
+
+    def begin(self, work_max: int) -> None:
+        """Begin a command that may touch so many elements."""
+        self.work_left = self.work_max = work_max
+        self.bytes_left, self.inside = COMMAND_BYTES_MAX, False
+
+    def want_effects(self, kinds: int) -> None:
+        """Collect effects of these kinds, and no others."""
+        self.effects.wanted = kinds
+        for data in self._keyspace.databases:
+            data.on_put = self._notify_change if kinds & (EXPIRED_EVENT | NEW_EVENT) else None
+
+    def next_revisions(self, count: int) -> Sequence[int]:
+        """Return the revisions of commands that run together. The first one is `revision`."""
+        revision = self.revision
+        return range(revision, revision + count) if self.step else [revision] * count
+
+    @property
+    def random(self) -> random.Random:
+        """Return randomness that is the same on every node in writes, and the node's own in reads."""
+        if not self.revision:
+            return self._own_draws
+        if self.draws[0] != self.revision:
+            self.draws = self.revision, random.Random(self.revision)
+        return self.draws[1]
+
+    def notify(self, kind: int, event: str, key: bytes, *, database: int | None = None) -> None:
+        """Report what the command has done to a key. It costs almost nothing if nobody wants to know.
+
+        Call this behind the change, for every key that was changed, in the order in which Redis publishes its
+        key events: clients that watch, cache or wait for a key rely on it as well.
+
+        Args:
+            kind: HASH_EVENT or another constant of `effects.py`.
+            event: Redis's name for what has happened, for example "hset".
+            key: The key.
+            database: Of the key; None: the database that the command was sent to.
+        """
+        if kind & self.effects.wanted and self.revision:
+            database = self.database if database is None else database
+            self.effects.add(KeyEffect(kind, event, key, database, self.revision))
+            self._keyspace.journal.append(self.effects)
+
+    def publish(self, kind: int, channel: bytes, text: bytes) -> int:
+        """Send a message to subscribers.
+
+        Args:
+            kind: MESSAGE or SHARD_MESSAGE of `effects.py`.
+            channel: Where to.
+            text: The message.
+
+        Returns:
+            How many subscribers get it, as far as this node knows. Never store this: other nodes may know
+            another number.
+        """
+        if kind & self.effects.wanted and self.revision:
+            self.effects.add(Message(kind, channel, text, self.revision))
+            self._keyspace.journal.append(self.effects)
+        return self.receivers(kind, channel)
+
+    def spend(self, elements: int) -> None:
+        """Count work against this command's limit; raise ReplyError past it.
+
+        Commands whose work grows with their arguments or with the data call this before they do the work.
+        """
+        self.work_left -= elements
+        if self.work_left < 0:
+            text = f"command needs too much work, more than {self.work_max} keys or elements"
+            raise ReplyError("ERR", text)
+
+    def spend_bytes(self, size: int) -> None:
+        """Count bytes that the command looks at or builds; raise ReplyError past the limit.
+
+        All nodes count the same: never count what a cache has or lacks.
+        """
+        self.bytes_left -= size
+        if self.bytes_left < 0:
+            raise too_big(COMMAND_BYTES_MAX)
+
+    def spend_more_bytes(self, size: int) -> None:
+        """Do what `spend_bytes` does, for bytes that earlier feature levels do not count."""
+        if self.charges_bytes:
+            self.spend_bytes(size)
+
+    @property
+    def charges_bytes(self) -> bool:
+        """Whether the charges of `BYTES_LEVEL` apply to this command."""
+        return self.level >= BYTES_LEVEL or not self.revision
+
+    # Strings.
+
+    def get_string(self, key: bytes) -> bytes | None:
+        """Return a string's value, or None; raise WRONGTYPE for a key of another type."""
+        stored = self.data.get(key)
+        if stored is None:
+            self.lookups.missing += 1
+            return None
+        if stored[0] == STRING:  # Neither a deadline nor a reference.
+            self.lookups.found += 1
+            self.spend_bytes(len(stored))
+            return stored[VALUE_AT:]
+        record = self.find_string(key)
+        if record is None:
+            return None
+        self.spend_bytes(strings.length_of(record))
+        return strings.read(self.data, record)
+
+    def find_string(self, key: bytes) -> Record | None:
+        """Return the record of a string, or None; raise WRONGTYPE for a key of another type."""
+        record = self.find(key)
+        if record is not None and record.type != STRING:
+            raise wrong_type()
+        return record
+
+    def string_length(self, key: bytes) -> int:
+        """Return the length of a string, 0 for a missing key."""
+        record = self.find_string(key)
+        return 0 if record is None else strings.length_of(record)
+
+    def string_part(self, key: bytes, start: int, end: int) -> bytes:
+        """Return the bytes from `start` to `end` of a string, which is empty for a missing key."""
+        record = self.find_string(key)
+        if record is None or start >= end:
+            return b""
+        self.spend_bytes(min(end, strings.length_of(record)) - start)
+        return strings.read(self.data, record, start, end)
+
+    def string_parts(self, key: bytes, start: int, end: int) -> Iterator[tuple[int, bytes]]:
+        """Yield the bytes from `start` to `end` of a string in parts, each with its offset.
+
+        Long runs of zero bytes have no part, and cost nothing.
+        """
+        record = self.find_string(key)
+        if record is not None:
+            for offset, part in strings.parts(self.data, record, start, end):
+                self.spend_bytes(len(part))
+                yield offset, part
+
+    def set_string(self, key: bytes, value: bytes, *, deadline: int = NO_DEADLINE) -> None:
+        """Create a string, or overwrite a key of any type and its deadline.
+
+        A deadline at or before now deletes the key instead.
+        """
+        data = self.data
+        old = data.get(key)
+        if deadline and deadline <= self.now_ms:
+            data.put(key, None, old)
+        elif len(value) > INLINE_BYTES_MAX:
+            reference = data.create_value(value)
+            record = encode_record(STRING, deadline, self.revision, encode_length(len(value)), reference)
+            data.put(key, record, old)
+        elif deadline:
+            data.put(key, encode_record(STRING, deadline, self.revision, value), old)
+        else:
+            data.put(key, plain_header(STRING, self.revision) + value, old)
+
+    def write_string(self, key: bytes, offset: int | None, part: bytes, length_max: int) -> int:
+        """Overwrite a part of a string, and return the string's length. Its deadline stays.
+
+        Args:
+            key: A missing key is an empty string.
+            offset: Where the part begins. Zero bytes fill a gap behind the old end. None: at the old end.
+            part: At least one byte.
+            length_max: Of the string.
+
+        Raises:
+            ReplyError: The key is of another type, or the string would be too long.
+        """
+        record = self.find_string(key)
+        length = 0 if record is None else strings.length_of(record)
+        start = length if offset is None else offset
+        if start + len(part) > length_max:
+            raise string_too_long()
+        if record is None:
+            record = Record(STRING, NO_DEADLINE, 0, b"", b"")
+        if record.reference[:1] not in (b"", ELEMENTS):
+            self.spend_bytes(length)  # It is cut into pieces.
+        reference, value = strings.write(self.data, record, start, part)
+        self._store(key, STRING, record.deadline, value, reference)
+        return max(length, start + len(part))
+
+    def replace_string(self, key: bytes, value: bytes) -> None:
+        """Give a string another value. Its deadline stays."""
+        record = self.find(key)
+        self.set_string(key, value, deadline=NO_DEADLINE if record is None else record.deadline)
+
+    # Collections.
+
+    def open(self, kind: type[_Value], key: bytes) -> _Value:
+        """Return the collection of a key, empty for a missing key; raise WRONGTYPE for another type."""
+        stored = self.data.get(key)
+        if stored is None:
+            self.lookups.missing += 1
+            return kind(self.data, 0, b"")
+        self.spend_bytes(len(stored))
+        if not self.is_live(stored):
+            self.lookups.missing += 1
+            collection = kind(self.data, 0, b"")
+            if isinstance(collection, Hash):
+                collection.lost_fields = has_lost_all_parts(stored)
+        elif type_of(stored) != kind.TYPE:
+            raise wrong_type()
+        else:
+            self.lookups.found += 1
+            number = int.from_bytes(reference_of(stored)[1:], "big") if stored[0] & HAS_REFERENCE else 0
+            collection = kind(self.data, number, stored[value_start(stored) :])
+            if number and number not in self.large.seen:
+                self.large.look(self.database, key, collection)
+            if isinstance(collection, Hash) and collection.first_deadline <= self.now_ms:
+                if self.log_time_ms < self.now_ms:
+                    raise DeadlineAhead
+                collection.hide(self.now_ms)
+        collection.record = stored
+        return collection
+
+    def save(self, key: bytes, collection: Value, kind: int = 0, event: str = "") -> None:
+        """Store a collection that has changed, and report what has happened to it (`notify`).
+
+        `open` has returned the collection, and nothing else has changed the key since. The key's deadline
+        stays. An empty collection deletes the key. Without `kind`, the caller reports.
+        """
+        if isinstance(collection, Hash) and collection.lost_fields:
+            collection.lost_fields = False
+            self.notify(HASH_EVENT, "hexpired", key)
+        old = collection.record
+        record = None
+        empty = collection.empty
+        if not empty:
+            deadline = NO_DEADLINE if old is None or not self.is_live(old) else deadline_of(old)
+            reference = refer(ELEMENTS, collection.collection) if collection.collection else b""
+            record = encode_record(collection.TYPE, deadline, self.revision, collection.value, reference)
+        self.data.put(key, record, old)
+        collection.record = record
+        if kind and self.effects.wanted:
+            self.notify(kind, event, key)
+            if empty:
+                self.notify(GENERIC_EVENT, "del", key)
+
+    def swap(self, first: int, second: int) -> None:
+        """Exchange two databases."""
+        self._keyspace.swap(first, second, self.revision if self.level >= REVISIONS_LEVEL else 0)
+        self.use(self.database)
+
+    def swap_revision(self) -> int:
+        """Return the revision of the last SWAPDB of this database, or 0."""
+        return self._keyspace.swap_revisions[self.database]
+
+    # Keys of any type.
+
+    def find(self, key: bytes) -> Record | None:
+        """Return the record of a key."""
+        stored = self._live(self.data, key)
+        return None if stored is None else decode_record(stored)
+
+    def exists(self, key: bytes) -> bool:
+        """Tell whether there is a key."""
+        return self._live(self.data, key) is not None
+
+    def exists_in(self, database: int, key: bytes) -> bool:
+        """Tell whether there is a key in another database."""
+        return self._live(self._keyspace.databases[database], key) is not None
+
+    def set_deadline(self, key: bytes, deadline: int) -> None:
+        """Give a key a deadline; NO_DEADLINE takes it away. A deadline at or before now deletes the key."""
+        record = self._found(key)
+        if deadline and deadline <= self.now_ms:
+            self.data.put(key, None, self.data.get(key))
+        else:
+            self._store(key, record.type, deadline, record.value, record.reference)
+
+    def delete(self, key: bytes) -> bool:
+        """Delete a key; tell whether it was there."""
+        stored = self._live(self.data, key)
+        if stored is None:
+            return False
+        self.data.put(key, None, stored)
+        return True
+
+    def rename(self, source: bytes, target: bytes) -> None:
+        """Give a key another name, which may be taken. Its deadline stays."""
+        record = self._found(source)
+        if source != target:
+            self.data.put(source, None, self.data.get(source), moves=True)
+            self._store(target, record.type, record.deadline, record.value, record.reference)
+
+    def copy(self, source: bytes, target: bytes, *, target_database: int | None = None) -> None:
+        """Copy a key and its deadline to another key, which may be taken."""
+        record = self._found(source)
+        data = self.data if target_database is None else self._keyspace.databases[target_database]
+        reference = record.reference
+        if reference[:1] == ELEMENTS:
+            reference = self._copy_rows(reference, data)
+        elif reference:
+            value = strings.read(self.data, record)
+            self.spend_bytes(len(value))
+            reference = data.create_value(value)
+        copied = encode_record(record.type, record.deadline, self.revision, record.value, reference)
+        data.put(target, copied, data.get(target))
+
+    # The whole database.
+
+    def count(self) -> int:
+        """Return the number of keys (DBSIZE). Expired keys that are not removed yet count, as in Redis."""
+        if self.log_time_ms < self.data.first_deadline <= self.now_ms:
+            raise DeadlineAhead
+        return self.data.count
+
+    def clear(self, database: int | None = None) -> None:
+        """Delete all keys of a database, or of all databases: one small write for each."""
+        databases = self._keyspace.databases
+        for data in databases if database is None else (databases[database],):
+            if data.count:
+                data.clear()
+                data.removals.note_all(data.number, self.revision)
+
+    def _store(self, key: bytes, kind: int, deadline: int, value: bytes, reference: bytes) -> None:
+        record = encode_record(kind, deadline, self.revision, value, reference)
+        self.data.put(key, record, self.data.get(key))
+
+    def _copy_rows(self, reference: bytes, target: Database) -> bytes:
+        """Copy the rows of a collection; return the reference to the copy."""
+        number = int.from_bytes(reference[1:], "big")
+        copy = target.create()
+        for rows, copies in (
+            (self.data.rows(number), target.rows(copy)),
+            (self.data.orders(number), target.orders(copy)),
+        ):
+            for key, value in rows.items():
+                self.spend(1)
+                self.spend_bytes(len(key) + len(value))
+                copies.put(key, value, new=True)
+        return refer(ELEMENTS, copy)
+
+    def _live(self, data: Database, key: bytes) -> bytes | None:
+        """Return the record of a key, unless it has expired."""
+        stored = data.get(key)
+        if stored is not None:
+            # The whole record counts, however little of it the command uses.
+            self.spend_bytes(len(stored))
+            if self.is_live(stored):
+                self.lookups.found += 1
+                return stored
+        self.lookups.missing += 1
+        return None
+
+    def is_live(self, stored: bytes) -> bool:
+        """Tell whether a record has not expired."""
+        if not stored[0] & EXPIRES:
+            return True
+        end = end_of_life(stored)
+        if end > self.now_ms:
+            return True
+        if end > self.log_time_ms:
+            raise DeadlineAhead
+        return False
+
+    def _notify_change(self, data: Database, key: bytes, old: bytes | None, record: bytes | None) -> None:
+        """Report that a key had expired before the present command changed it, or that the key is new."""
+        overdue = old is not None and NO_DEADLINE < deadline_of(old) <= self.now_ms
+        if overdue:
+            self.notify(EXPIRED_EVENT, "expired", key, database=self._keyspace.databases.index(data))
+        if record is not None and (old is None or overdue):
+            self.notify(NEW_EVENT, "new", key, database=self._keyspace.databases.index(data))
+
+    def _found(self, key: bytes) -> Record:
+        record = self.find(key)
+        if record is None:
+            raise no_such_key()
+        return record

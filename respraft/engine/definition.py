@@ -1,0 +1,297 @@
+"""How a command is defined: `@command(...)` above its function.
+
+    @command("HSET", arity=-4, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
+    def hset(context: Context, args: Args) -> Reply:
+        \"\"\"Set fields; return how many of them are new.\"\"\"
+
+Arity, flags and key positions have the meaning that they have in Redis's COMMAND INFO. Arity checks, routing
+and COMMAND derive from them. What else Redis publishes about its commands is data (`documentation.py`).
+
+A subcommand has the name `CLIENT|KILL`. `table.py` makes the command CLIENT out of its subcommands.
+"""
+
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from types import ModuleType
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+
+from respraft.engine.blocking import Waits
+from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
+from respraft.engine.context import Context
+from respraft.resp.errors import ReplyError, too_many_arguments, wrong_arity
+from respraft.resp.replies import Reply
+
+Args: TypeAlias = list[bytes]
+"""The words of a command as the client sent them. The first word is the command's name."""
+
+CommandFunction: TypeAlias = Callable[[Context, Args], Reply]
+"""Does the work of a command. To refuse the command it raises ReplyError, and has then changed nothing."""
+
+TogetherFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
+"""Runs many calls of a command at once. All calls have the same number of words, and their first argument is
+their only key.
+
+It gets the first arguments of all calls, their second arguments, and so on. It returns replies to the first
+calls, to as many as it has run. The command's function runs the other calls, and all calls if they are few.
+So replies, state and effects must not depend on who runs a call: nodes differ in this. It must not build more
+than the calls have sent.
+"""
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+class Kind(Enum):
+    """Where a command runs."""
+
+    READ = "read"  # On the state of the node that the client asked, behind a read barrier.
+    WRITE = "write"  # On every node, when the log entry is applied.
+    LOCAL = "local"  # In server/, on the connection and the node.
+    ANYWHERE = "anywhere"  # With reads, or as a local command: the reply depends on the arguments only.
+
+
+WRITE: Final = 1 << 0
+READONLY: Final = 1 << 1
+DENY_OOM: Final = 1 << 2
+ADMIN: Final = 1 << 3
+PUBSUB: Final = 1 << 4
+NO_SCRIPT: Final = 1 << 5
+BLOCKING: Final = 1 << 6
+LOADING: Final = 1 << 7
+STALE: Final = 1 << 8
+SKIP_MONITOR: Final = 1 << 9
+SKIP_SLOWLOG: Final = 1 << 10
+ASKING: Final = 1 << 11
+FAST: Final = 1 << 12
+NO_AUTH: Final = 1 << 13
+NO_MANDATORY_KEYS: Final = 1 << 14
+NO_ASYNC_LOADING: Final = 1 << 15
+NO_MULTI: Final = 1 << 16
+MOVABLE_KEYS: Final = 1 << 17
+ALLOW_BUSY: Final = 1 << 18
+
+CALLS: Final = 1 << 19
+"""The command runs another one, which may have this flag, too. COMMAND INFO does not show this flag."""
+
+INTERNAL: Final = 1 << 20
+"""Only the server itself puts the command into a batch, after it has checked the user's access."""
+
+FLAG_NAMES: Final = {
+    WRITE: "write",
+    READONLY: "readonly",
+    DENY_OOM: "denyoom",
+    ADMIN: "admin",
+    PUBSUB: "pubsub",
+    NO_SCRIPT: "noscript",
+    BLOCKING: "blocking",
+    LOADING: "loading",
+    STALE: "stale",
+    SKIP_MONITOR: "skip_monitor",
+    SKIP_SLOWLOG: "skip_slowlog",
+    ASKING: "asking",
+    FAST: "fast",
+    NO_AUTH: "no_auth",
+    NO_MANDATORY_KEYS: "no_mandatory_keys",
+    NO_ASYNC_LOADING: "no_async_loading",
+    NO_MULTI: "no_multi",
+    MOVABLE_KEYS: "movablekeys",
+    ALLOW_BUSY: "allow_busy",
+}
+"""The flags' names in COMMAND INFO, in Redis's order."""
+
+
+class KeyRange(NamedTuple):
+    """Which arguments are keys. Positions count from the name (0), negative ones from the end."""
+
+    first: int
+    last: int
+    step: int
+
+
+NO_KEYS: Final = KeyRange(0, 0, 0)
+FIRST: Final = KeyRange(1, 1, 1)
+FIRST_TWO: Final = KeyRange(1, 2, 1)
+SECOND: Final = KeyRange(2, 2, 1)
+ALL: Final = KeyRange(1, -1, 1)
+ALL_BUT_LAST: Final = KeyRange(1, -2, 1)
+EVERY_OTHER: Final = KeyRange(1, -1, 2)
+
+MoreKeys: TypeAlias = Callable[[Args], list[bytes]]
+"""Finds keys among the words of a command. It must not raise an exception, whatever the words are."""
+
+COUNT_DIGITS: Final = 10
+"""A number of keys has fewer digits."""
+
+
+def counted(position: int) -> MoreKeys:
+    """Return a function that finds keys behind their number: ZUNION numkeys key [key ...].
+
+    Args:
+        position: Of the number.
+    """
+
+    def find(args: Args) -> list[bytes]:
+        number = args[position]
+        count = int(number) if number.isdigit() and len(number) < COUNT_DIGITS else 0
+        return args[position + 1 : position + 1 + count]
+
+    return find
+
+
+ELEMENTS_MAX: Final = {
+    Kind.READ: READ_WORK_MAX,
+    Kind.WRITE: WRITE_WORK_MAX,
+    Kind.LOCAL: 1000,
+    Kind.ANYWHERE: 1000,
+}
+"""How many keys, pairs or options one command may name. The work for each of them is bounded, so this limit
+bounds the work of the command before it runs. A write with more is refused before it enters the log."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Definition:
+    """All that the server must know of a command to run it."""
+
+    name: bytes
+    """Upper-case: `GET`, `CLIENT|KILL`."""
+    arity: int
+    """Number of words, the name included. Negative: the least number."""
+    kind: Kind
+    function: Callable[..., Any] | None = None
+    """None if the command exists only through its subcommands."""
+    together: TogetherFunction | None = None
+    waits: Waits | None = None
+    flags: int = 0
+    keys: KeyRange = NO_KEYS
+    more_keys: MoreKeys | None = None
+    elements_max: int = 0
+    """Instead of `ELEMENTS_MAX`, for a command that divides its work."""
+    level: int = 1
+    """Feature level of the cluster from which the command may be used."""
+    work: int = 0
+    """See `work_of`."""
+    work_each: int = 0
+    """What each word beyond the least number adds to it."""
+    documentation: Mapping[str, Any] | None = None
+    """See `command`."""
+    counts_words: bool = False
+    """The function checks the number of words itself. EXEC does this, to end its transaction."""
+    subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
+    """By their second word, upper-case."""
+    words_min: int = field(init=False)
+    words_max: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "words_min", abs(self.arity))
+        step = max(1, self.keys.step)
+        most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step
+        if self.arity > 0:
+            most = sys.maxsize if self.counts_words else self.arity
+        object.__setattr__(self, "words_max", most)
+
+    @property
+    def full_name(self) -> str:
+        """Return the name as COMMAND and error texts spell it."""
+        return self.name.decode("ascii").lower()
+
+    def work_of(self, args: Args) -> int:
+        """Return the work of a call besides what its function counts (`Context.spend`).
+
+        In a transaction or a script, it counts against the limit. A log entry ends early because of it.
+        """
+        return self.work + self.work_each * (len(args) - self.words_min)
+
+    def refuse_length(self, words: int) -> ReplyError:
+        """Return the error for a command that has too few or too many words."""
+        if self.arity < 0 and words > self.words_max:
+            return too_many_arguments(self.full_name, self.words_max - 1)
+        return wrong_arity(self.full_name)
+
+
+def keys_of(definition: Definition, args: Args) -> list[bytes]:
+    """Return the keys among the words of a command. Their number has been checked."""
+    first, last, step = definition.keys
+    keys = args[first : len(args) + last + 1 if last < 0 else last + 1 : step] if step else []
+    return keys if definition.more_keys is None else keys + definition.more_keys(args)
+
+
+def command(
+    name: str,
+    *,
+    arity: int,
+    flags: int = 0,
+    keys: KeyRange = NO_KEYS,
+    more_keys: MoreKeys | None = None,
+    kind: Kind | None = None,
+    elements_max: int = 0,
+    level: int = 1,
+    work: int = 0,
+    work_each: int = 0,
+    together: TogetherFunction | None = None,
+    waits: Waits | None = None,
+    counts_words: bool = False,
+    documentation: Mapping[str, Any] | None = None,
+) -> Callable[[Function], Function]:
+    """Define the command whose work the decorated function does. One function may have several names.
+
+    The function takes a Context and the words of the command, and returns the reply. Functions of local
+    commands take ServerView, ClientView and the words. Either may raise ReplyError, and has then changed
+    nothing.
+
+    Args:
+        name: Upper-case: `GET`, `CLIENT|KILL`.
+        arity: Number of words, the name included. Negative: the least number.
+        flags: Redis's flags for the command.
+        keys: Which arguments are keys.
+        more_keys: Returns the keys whose positions depend on the arguments: see `counted`.
+        kind: Where the command runs. By default the flags WRITE and READONLY decide. A command with neither
+            flag is local.
+        level: Feature level of the cluster from which the command may be used.
+        work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it can run
+            `together`. `python -m tests.attack.costly` measures whether it is enough.
+        work_each: What each word beyond the least number adds to it.
+        together: Runs many calls of the command at once: see `TogetherFunction`.
+        waits: For commands that wait for a key.
+        counts_words: The function refuses a wrong number of words.
+        documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).
+    """
+    if kind is None:
+        kind = Kind.WRITE if flags & WRITE else Kind.READ if flags & READONLY else Kind.LOCAL
+
+    def define(function: Function) -> Function:
+        definition = Definition(
+            name=name.encode("ascii"),
+            arity=arity,
+            kind=kind,
+            function=function,
+            together=together,
+            waits=waits,
+            flags=flags | MOVABLE_KEYS if more_keys else flags,
+            keys=keys,
+            more_keys=more_keys,
+            elements_max=elements_max,
+            counts_words=counts_words,
+            level=level,
+            work=work,
+            work_each=work_each,
+            documentation=documentation,
+        )
+        _defined.setdefault(function.__module__, []).append(definition)
+        return function
+
+    return define
+
+
+_defined: Final[dict[str, list[Definition]]] = {}
+"""By the name of the module that defines them."""
+
+
+def defined() -> list[Definition]:
+    """Return the commands of all modules that are in use."""
+    return [definition for definitions in _defined.values() for definition in definitions]
+
+
+def defined_in(*modules: ModuleType) -> tuple[Definition, ...]:
+    """Return the commands that modules define, in the order of their functions."""
+    return tuple(definition for module in modules for definition in _defined.get(module.__name__, []))

@@ -1,0 +1,263 @@
+"""What COMMAND INFO and COMMAND DOCS say of a command, and its syntax as people write it.
+
+`redis_commands.json` has what Redis publishes about all of its commands: COMMAND DOCS, categories, tips and
+the use of keys. `make generate` writes it, so a command that Redis has needs no documentation in its
+definition. Other commands bring theirs: a dictionary with the fields of COMMAND DOCS
+(`Definition.documentation`).
+"""
+
+import inspect
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from respraft.engine.definition import (
+    ADMIN,
+    FAST,
+    FLAG_NAMES,
+    NO_KEYS,
+    READONLY,
+    WRITE,
+    Definition,
+    Function,
+    KeyRange,
+    MoreKeys,
+    command,
+)
+from respraft.resp.replies import Reply, SetReply, SimpleString
+
+PUBLISHED_PATH: Final = Path(__file__).with_name("redis_commands.json")
+
+_STATUSES: Final = ("flags", "doc_flags")
+"""Fields whose elements go out as simple strings."""
+
+
+@cache
+def published() -> dict[str, Any]:
+    """Return what Redis publishes about its commands, by full name. Loaded when it is first needed."""
+    commands: dict[str, Any] = msgspec.json.decode(PUBLISHED_PATH.read_bytes())
+    return commands
+
+
+def own_command(
+    name: str,
+    *,
+    complexity: str,
+    arguments: Sequence[Mapping[str, Any]] = (),
+    group: str = "raft",
+    arity: int,
+    flags: int,
+    keys: KeyRange = NO_KEYS,
+    more_keys: MoreKeys | None = None,
+) -> Callable[[Function], Function]:
+    """Define a command that Redis does not have. The first line of its docstring is its summary.
+
+    Args:
+        name: As in `command`. So are the arguments after `group`.
+        complexity: As COMMAND DOCS tells it.
+        arguments: Descriptions for COMMAND DOCS (`argument`).
+        group: As COMMAND DOCS tells it.
+    """
+
+    def define(function: Function) -> Function:
+        documentation: dict[str, Any] = {
+            "summary": (inspect.getdoc(function) or "").partition("\n")[0].rstrip("."),
+            "since": "0.1.0",
+            "group": group,
+            "complexity": complexity,
+        }
+        if arguments:
+            documentation["arguments"] = list(arguments)
+        return command(
+            name, arity=arity, flags=flags, keys=keys, more_keys=more_keys, documentation=documentation
+        )(function)
+
+    return define
+
+
+def argument(
+    name: str,
+    kind: str = "string",
+    *,
+    token: str | None = None,
+    optional: bool = False,
+    multiple: bool = False,
+    parts: Iterable[Mapping[str, Any]] = (),
+) -> dict[str, Any]:
+    """Return the description of an argument, for commands that Redis does not have.
+
+    Args:
+        name: What the argument is.
+        kind: string, integer, pure-token (only the token), oneof or block.
+        token: The word before the argument.
+        optional: Whether it may be left out.
+        multiple: Whether there may be several.
+        parts: The arguments that `oneof` and `block` consist of.
+    """
+    flags = [flag for flag, is_set in (("optional", optional), ("multiple", multiple)) if is_set]
+    description: dict[str, Any] = {"name": name, "type": kind}
+    for field, value in (("token", token), ("flags", flags), ("arguments", list(parts))):
+        if value:
+            description[field] = value
+    return description
+
+
+def command_info(definition: Definition) -> list[Any]:
+    """Return the element of COMMAND INFO's reply for one command."""
+    facts = _facts(definition)
+    subcommands = [command_info(subcommand) for subcommand in definition.subcommands.values()]
+    return [
+        definition.full_name.encode(),
+        definition.arity,
+        _statuses(name for flag, name in FLAG_NAMES.items() if definition.flags & flag),
+        *definition.keys,
+        _statuses(f"@{category}" for category in facts["categories"]),
+        SetReply([tip.encode() for tip in facts["tips"]]),
+        SetReply([_reply(specification) for specification in facts["key_specifications"]]),
+        subcommands or SetReply(()),  # Redis itself sends a set here if there are none.
+    ]
+
+
+def command_docs(definition: Definition) -> dict[bytes, Any]:
+    """Return the value of COMMAND DOCS's reply for one command."""
+    docs: dict[bytes, Any] = _reply(_facts(definition)["docs"])
+    if definition.subcommands:
+        docs[b"subcommands"] = {
+            subcommand.full_name.encode(): command_docs(subcommand)
+            for subcommand in definition.subcommands.values()
+        }
+    return docs
+
+
+def summary(definition: Definition) -> str:
+    """Return what the command does, in one line."""
+    text: str = _facts(definition)["docs"]["summary"]
+    return text
+
+
+def group(definition: Definition) -> str:
+    """Return the group of the command: string, generic, connection ..."""
+    name: str = _facts(definition)["docs"]["group"]
+    return name
+
+
+def categories(definition: Definition) -> list[str]:
+    """Return the command's ACL categories."""
+    names: list[str] = _facts(definition)["categories"]
+    return names
+
+
+def key_specifications(definition: Definition) -> list[dict[str, Any]]:
+    """Return where the keys of the command are, and what it does with them (`key_specs.py`)."""
+    specifications: list[dict[str, Any]] = _facts(definition)["key_specifications"]
+    return specifications
+
+
+def syntax(definition: Definition) -> str:
+    """Return the command as people write it: `GETEX key [EX seconds | PX milliseconds | PERSIST]`."""
+    arguments = _facts(definition)["docs"].get("arguments", [])
+    return " ".join([definition.name.decode().replace("|", " "), *map(_argument_syntax, arguments)])
+
+
+def _facts(definition: Definition) -> dict[str, Any]:
+    """Return the entry of `redis_commands.json`, or one like it for a command that Redis does not have."""
+    if definition.documentation is None and definition.full_name in published():
+        facts: dict[str, Any] = published()[definition.full_name]
+        return facts
+    flags = definition.flags
+    of_flags = {
+        "read": flags & READONLY,
+        "write": flags & WRITE,
+        "admin": flags & ADMIN,
+        "fast": flags & FAST,
+        "slow": not flags & FAST,
+        "dangerous": flags & ADMIN,
+    }
+    return {
+        "categories": [category for category, is_set in of_flags.items() if is_set],
+        "tips": [],
+        "key_specifications": _key_specifications(definition),
+        "docs": definition.documentation or _container_docs(definition),
+    }
+
+
+def _container_docs(definition: Definition) -> dict[str, Any]:
+    """Return the documentation of a command that consists of subcommands."""
+    first = next(iter(definition.subcommands.values()))
+    docs = {"summary": f"A container for {definition.name.decode()} commands", "group": group(first)}
+    return docs | {"complexity": "Depends on subcommand."}
+
+
+def _key_specifications(definition: Definition) -> list[dict[str, Any]]:
+    first, last, step = definition.keys
+    if not step:
+        return []
+    # Redis counts the last key from the first one here, and from the end if it is negative.
+    distance = last if last < 0 else last - first
+    return [
+        {
+            "flags": ["RW", "update"] if definition.flags & WRITE else ["RO", "access"],
+            "begin_search": {"type": "index", "spec": {"index": first}},
+            "find_keys": {"type": "range", "spec": {"lastkey": distance, "keystep": step, "limit": 0}},
+        }
+    ]
+
+
+def _reply(value: Any) -> Any:
+    """Return published data in the form in which Redis sends it."""
+    if isinstance(value, str):
+        return value.encode()
+    if isinstance(value, list):
+        return [_reply(each) for each in value]
+    if isinstance(value, Mapping):
+        return {name.encode(): _field(name, each) for name, each in value.items()}
+    return value
+
+
+def _field(name: str, value: Any) -> Any:
+    if name in _STATUSES:
+        return _statuses(value)
+    return SetReply(_reply(value)) if name == "history" else _reply(value)
+
+
+def _statuses(words: Iterable[str]) -> SetReply:
+    return SetReply([SimpleString(word) for word in words])
+
+
+def _argument_syntax(description: Mapping[str, Any]) -> str:
+    parts = [_argument_syntax(part) for part in description.get("arguments", [])]
+    if description["type"] == "oneof":
+        text = " | ".join(parts)
+    elif description["type"] == "block":
+        text = " ".join(parts)
+    else:
+        text = "" if description["type"] == "pure-token" else description["name"]
+    text = f"{description.get('token', '')} {text}".strip()
+    flags = description.get("flags", ())
+    if "multiple" in flags:
+        text += f" [{text} ...]"
+    return f"[{text}]" if "optional" in flags else text
+
+
+# The replies of CLIENT HELP and the other HELP subcommands.
+
+
+def help_reply(command: str, lines: Sequence[str]) -> Reply:
+    """Return a help text in Redis's form: simple strings, which redis-cli shows as plain lines.
+
+    Args:
+        command: The command that has the subcommands, upper-case.
+        lines: The syntax of each subcommand, followed by its explanation, which is indented by four.
+    """
+    return [
+        SimpleString(line)
+        for line in (
+            f"{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            *lines,
+            "HELP",
+            "    Prints this help.",
+        )
+    ]

@@ -1,0 +1,92 @@
+"""Effects: what applying a command tells the world outside of the keyspace.
+
+A command function calls `Context.notify` for each key to which something has happened. Every node then has
+the same effects in the order of the log. Its server layer makes key events of them, and wakes clients that
+wait for a key. Effects never influence the state, so a node collects only the effects that it needs.
+"""
+
+from typing import Any, Final
+
+from respraft.engine.effect_types import Effect, KeyEffect
+from respraft.keyspace.keyspace import Expired
+
+GENERIC_EVENT: Final = 1 << 0
+"""For commands that work on keys of any type: DEL, EXPIRE, RENAME."""
+STRING_EVENT: Final = 1 << 1
+LIST_EVENT: Final = 1 << 2
+SET_EVENT: Final = 1 << 3
+HASH_EVENT: Final = 1 << 4
+SORTED_SET_EVENT: Final = 1 << 5
+STREAM_EVENT: Final = 1 << 6
+EXPIRED_EVENT: Final = 1 << 7
+"""A key was deleted because its deadline has passed."""
+DATABASE_CHANGED: Final = 1 << 8
+"""All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no key event for that."""
+
+PASSED_ON: Final = 1 << 14
+"""A flag, not a kind of effect. With it, a listener gets the effects of a push and the next pop even if the
+element has never been in the list (`commands/list_handoff.py`)."""
+
+ALL_EFFECTS: Final = (1 << 9) - 1 | PASSED_ON
+"""All that can happen to keys."""
+
+MESSAGE: Final = 1 << 9
+"""PUBLISH."""
+SHARD_MESSAGE: Final = 1 << 10
+"""SPUBLISH."""
+
+
+SETTINGS_CHANGED: Final = 1 << 11
+"""A replicated setting has another value."""
+
+USERS_CHANGED: Final = 1 << 12
+"""Access rules have changed."""
+
+NEW_EVENT: Final = 1 << 13
+"""A key was created. Another effect follows that says how."""
+
+PLACE_BITS: Final = 20
+"""Bits of a revision for the position of a command in its entry. The log index is above them."""
+
+
+class Effects:
+    """The effects of the present run. It is also the journal's step that takes back the last effect."""
+
+    __slots__ = ("_collected", "wanted")
+
+    def __init__(self) -> None:
+        self.wanted = 0
+        """The kinds of effects that are collected, as a sum of the constants above."""
+        self._collected: list[Effect] = []
+
+    def add(self, effect: Effect) -> None:
+        """Collect an effect. The caller has checked that it is wanted."""
+        self._collected.append(effect)
+
+    def add_expired(self, expired: list[Expired], revision: int) -> None:
+        """Collect events for what was deleted in each database because it had expired."""
+        for database, part in enumerate(expired):
+            for kind, event, keys in (
+                (EXPIRED_EVENT, "expired", part.keys),
+                (HASH_EVENT, "hexpired", part.hashes),
+                (GENERIC_EVENT, "del", part.emptied),
+            ):
+                if self.wanted & kind:
+                    for key in keys:
+                        self.add(KeyEffect(kind, event, key, database, revision))
+
+    def undo(self) -> None:
+        """Take back the last effect: its command has failed."""
+        self._collected.pop()
+
+    def take(self) -> list[Any]:
+        """Return the effects of the run that ends, of both classes, and begin the next run."""
+        collected = self._collected
+        if collected:
+            self._collected = []
+        return collected
+
+
+def no_receivers(_kind: int, _channel: bytes) -> int:
+    """Count subscribers where there are none."""
+    return 0

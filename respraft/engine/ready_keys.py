@@ -1,0 +1,74 @@
+"""What the keys of this node hold for blocked clients (`server/clients/blocking.py`) and for WATCH. It only
+reads."""
+
+import random
+from itertools import islice
+
+from respraft.commands.raft import revision_of
+from respraft.commands.stream_ids import next_id
+from respraft.engine.budget import READ_WORK_MAX
+from respraft.engine.context import Context
+from respraft.engine.definition import Definition
+from respraft.engine.disk_full import adds_data, short_node
+from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.lists import List
+from respraft.keyspace.record import LIST, type_of
+from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.streams import Stream
+
+
+class Stocks:
+    """Reads the committed state. An expired key is absent. INFO counts no hits or misses for these reads."""
+
+    def __init__(self, keyspace: Keyspace, rng: random.Random) -> None:
+        self._keyspace = keyspace
+        self._context = Context(keyspace, rng)
+
+    def begin(self, log_time_ms: int) -> None:
+        """Read at this time from now on, and keep the row cache within its limit."""
+        self._context.now_ms = self._context.log_time_ms = log_time_ms
+        self._keyspace.trim()
+
+    def type_of(self, database: int, key: bytes) -> int:
+        """Return the type of a key (`keyspace/record.py`); 0 if there is no such key."""
+        record = self._keyspace.databases[database].get(key)
+        return type_of(record) if record is not None and self._context.is_live(record) else 0
+
+    def holders_of(self, key: bytes) -> set[int]:
+        """Return the databases that have a key of this name."""
+        databases = enumerate(self._keyspace.databases)
+        return {number for number, data in databases if data.count and self.type_of(number, key)}
+
+    def revision_of(self, database: int, key: bytes) -> int:
+        """Return the revision of a key; 0 if there is no such key."""
+        return revision_of(self._reading(database), key)
+
+    def length_of(self, database: int, key: bytes) -> int:
+        """Return the number of elements of a key that is a list or a sorted set."""
+        context = self._reading(database)
+        if self.type_of(database, key) == LIST:
+            return len(context.open(List, key))
+        return len(context.open(SortedSet, key))
+
+    def last_delivered(self, database: int, key: bytes, group: bytes) -> bytes | None:
+        """Return the last delivered id of a consumer group; None if the stream has no such group."""
+        found = self._reading(database).open(Stream, key).group(group)
+        return None if found is None else found.last_id
+
+    def entries_after(self, database: int, key: bytes, after: bytes, most: int) -> int:
+        """Return how many entries of a stream have a higher id than `after`, but not more than `most`."""
+        stream = self._reading(database).open(Stream, key)
+        start = next_id(after)
+        if start is None or start > stream.last_id:
+            return 0
+        return sum(1 for _ in islice(stream.entries(start), most))
+
+    def has_no_room_for(self, definition: Definition) -> bool:
+        """Tell whether the log refuses a command because the disk of a node is nearly full."""
+        now_ms = self._context.log_time_ms
+        return adds_data(definition) and short_node(self._keyspace.shortages, now_ms) is not None
+
+    def _reading(self, database: int) -> Context:
+        self._context.use(database)
+        self._context.begin(READ_WORK_MAX)
+        return self._context

@@ -1,0 +1,291 @@
+"""The Redis keyspace as the machine of a replica (`replica/state_machine.py` says what a machine promises).
+
+Commands are run by `executor.py`. Their changes lie in `keyspace/`. This module joins both, and removes
+expired keys.
+"""
+
+import logging
+import random
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from typing import Any, Final
+
+from respraft.commands.first_release import FIRST_RELEASE, replay
+from respraft.commands.functions import only_reads
+from respraft.engine.acl_users import Users
+from respraft.engine.batch import as_in_0_1_0, by_columns
+from respraft.engine.budget import WORK_LEVEL
+from respraft.engine.command_stats import Meter
+from respraft.engine.definition import Definition
+from respraft.engine.effects import no_receivers
+from respraft.engine.executor import Execution
+from respraft.engine.ready_keys import Stocks
+from respraft.engine.scripting import ScriptUsage
+from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
+from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
+from respraft.keyspace.record import META
+from respraft.resp.replies import Reply, checksum
+from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
+from respraft.watchdog.activity import Activity
+
+EXPIRED_KEYS_MAX: Final = 200
+"""Expired keys that an entry without commands removes at most: about 1 ms of work."""
+
+EXPIRED_KEYS_BESIDES: Final = 20
+"""Expired keys that an entry with commands removes at most, plus two for each command. So expired keys
+become fewer under every load, and the store keeps up."""
+
+_log: Final = logging.getLogger("respraft.commands")
+
+
+class KeyspaceMachine:
+    """All databases of the keyspace, in one store."""
+
+    def __init__(
+        self,
+        store: StateStore,
+        *,
+        lookup: Callable[[bytes], Definition | None],
+        rng: random.Random | None = None,
+        meter: Meter | None = None,
+        read_bytes_max: int = READ_BYTES_MAX,
+        changed_bytes_max: int = CHANGED_BYTES_MAX,
+    ) -> None:
+        """Start from what the store holds.
+
+        Args:
+            store: Belongs to the machine from now on. The caller closes it.
+            lookup: The command table. Names come as clients spelled them.
+            rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
+            meter: Measures the commands.
+            read_bytes_max: Memory for rows that were read.
+            changed_bytes_max: Memory for changes, until they are in the store.
+        """
+        self.meter: Final = meter or Meter()
+        self._lookup = self.meter.lookup = lookup
+        self._rng = random.Random() if rng is None else rng
+        self._read_bytes_max = read_bytes_max
+        self._changed_bytes_max = changed_bytes_max
+        self._commands = 0  # Of the entry that is being applied.
+        self._run_load = 0.0  # The sum of `Execution.entry_load` since the last commit.
+        self._wanted_effects = 0
+        self._level = 1
+        self._receivers: Callable[[int, bytes], int] = no_receivers
+        self._show: Callable[[int, list[bytes]], None] | None = None  # Gets the commands of scripts.
+        self.expired_keys = 0
+        """How many keys have gone, or lost fields, because of their deadlines."""
+        self._evicted_bytes = 0  # Of earlier states.
+        self._open(store)
+
+    def _open(self, store: StateStore) -> None:
+        self._store = store
+        self._has_old_rows = prepare(store)
+        self._keyspace = Keyspace(
+            store, read_bytes_max=self._read_bytes_max, changed_bytes_max=self._changed_bytes_max
+        )
+        for name in self._keyspace.settings.unreadable:
+            _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
+        self._execution = Execution(self._keyspace, self._lookup, self._rng, self.meter)
+        self._stocks = Stocks(self._keyspace, self._rng)
+        self._execution.want_effects(self._wanted_effects)
+        self._execution.use_level(self._level)
+        self._execution.receivers = self._receivers
+        self._execution.scripting.show = self._show
+
+    @property
+    def databases(self) -> int:
+        """Return how many databases there are."""
+        return len(self._keyspace.databases)
+
+    @property
+    def activity(self) -> Activity:
+        """Return the record of what is running."""
+        return self.meter.activity
+
+    @property
+    def evicted_bytes(self) -> int:
+        """Return how much the row cache has dropped to stay within its limit."""
+        return self._evicted_bytes + self._keyspace.evicted_bytes
+
+    def use_level(self, level: int) -> None:
+        """Count work as all nodes do at this feature level (`Definition.work`)."""
+        self._level = level
+        self._execution.use_level(level)
+
+    def apply(
+        self,
+        index: int,
+        time_ms: int,
+        commands: Sequence[list[bytes]],
+        databases: Sequence[int],
+        reads: Sequence[tuple[int, int, list[bytes]]],
+    ) -> list[Reply]:
+        """Run one committed batch and the reads inside it; return the replies in that order."""
+        self._keyspace.begin()
+        if self._level == FIRST_RELEASE and not self._has_old_rows:
+            self._keyspace.allow_writes(allowed=True)
+            try:
+                replay(self._keyspace, index, time_ms, commands, databases)
+            finally:
+                self._keyspace.allow_writes(allowed=False)
+            return []
+        self._commands = len(commands)
+        start_s = self.meter.clock_s()
+        if self._level < WORK_LEVEL:
+            commands = as_in_0_1_0(commands, self._lookup)
+        self._execution.scripting.writes_checksum = 0
+        replies = self._execution.apply(index, time_ms, commands, databases, reads)
+        self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
+        self.activity.command(b"")
+        self._run_load += self._execution.entry_load()
+        return replies
+
+    def checksum(self, replies: list[Reply], value: int) -> int:
+        """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
+        try:
+            return checksum(replies, value ^ self._execution.scripting.writes_checksum)
+        except Exception as error:  # A reply that cannot be encoded must not stop every node.
+            self.meter.count_internal_error("the encoding of a reply", error)
+            return value
+
+    def expire(self, index: int, time_ms: int) -> int:
+        """Remove some of the keys whose deadline the log's time has reached."""
+        commands, self._commands = self._commands, 0
+        most = EXPIRED_KEYS_BESIDES + 2 * commands if commands else EXPIRED_KEYS_MAX
+        count = self._execution.expire(index, time_ms, most)
+        self.expired_keys += count
+        return count
+
+    def run_is_full(self) -> bool:
+        """Tell whether the run has changed more than may gather, or done the work of a full entry.
+
+        A node that is behind gets thousands of entries at once, and each of them may copy a large value.
+        """
+        return self._run_load >= 1 or self._keyspace.is_overfull()
+
+    def want_effects(self, kinds: int) -> None:
+        """Collect effects of these kinds (`effects.py`) from now on, and no others."""
+        self._wanted_effects = kinds
+        self._execution.want_effects(kinds)
+
+    def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
+        """End a run, and return its effects."""
+        self._run_load = 0.0
+        if self._has_old_rows and self._level >= CONVERSION_LEVEL:
+            effects = self._execution.take_effects()
+            self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
+            self.flush()
+            self._open(self._store)
+            return effects
+        self._keyspace.commit(meta)
+        return self._execution.take_effects()
+
+    def takes_more(self) -> bool:
+        """Tell whether entries may be applied now. False: the store is behind."""
+        return self._keyspace.takes_more()
+
+    def meta(self, key: bytes) -> bytes | None:
+        """Return what the last `commit` that named `key` stored under it."""
+        return self._keyspace.meta(key)
+
+    def read(
+        self, commands: Sequence[tuple[int, list[bytes]]], log_time_ms: int, now_ms: int
+    ) -> list[Reply] | None:
+        """Answer reads from the committed state; None when a key is due that the log's time has not reached.
+
+        They run on the event loop, one after the other, each with a bounded amount of work. Past
+        `READ_BYTES_MAX` of `executor.py` the replies end, and the commands behind them have not run.
+        """
+        start_s = self.meter.clock_s()
+        self.meter.lookups.begin()
+        databases = [database for database, _ in commands]
+        rows = [args for _, args in commands]
+        calls = by_columns(rows)
+        self.activity.begin(0, 0)
+        try:
+            replies = self._execution.read(calls, rows, databases, log_time_ms, now_ms)
+        finally:
+            self.activity.end()
+            self._keyspace.trim()
+        if replies is None:
+            self.meter.inside = []  # The same transactions run again.
+        else:
+            self.meter.lookups.end()
+            self.meter.count(calls if len(replies) == len(rows) else rows[: len(replies)], start_s)
+        return replies
+
+    def count_receivers(self, count: Callable[[int, bytes], int]) -> None:
+        """Use a function that returns how many subscribers get a message, for the replies to PUBLISH."""
+        self._receivers = self._execution.receivers = count
+
+    def only_reads(self, args: list[bytes]) -> bool:
+        """Tell whether the script or the function of a command says that it only reads."""
+        return only_reads(self._execution.scripting, args)
+
+    def script_usage(self) -> ScriptUsage:
+        """Return how many scripts and functions there are, and what they need."""
+        return self._execution.scripting.usage()
+
+    def show_scripts(self, show: Callable[[int, list[bytes]], None] | None) -> None:
+        """Let a function have database and words of each command that a script calls. None: show nobody."""
+        self._show = self._execution.scripting.show = show
+
+    def has_read(self, origin: int) -> bool:
+        """Tell whether a script that has just run has read keys (`Scripting.has_read`)."""
+        return self._execution.scripting.has_read(origin)
+
+    def may_only_read(self, args: list[bytes]) -> bool:
+        """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
+        return self._execution.scripting.may_only_read(args)
+
+    def stocks(self, log_time_ms: int) -> Stocks:
+        """Return what tells, by reading, whether blocked clients would find something."""
+        self._stocks.begin(log_time_ms)
+        return self._stocks
+
+    @property
+    def users(self) -> Users:
+        """Return the users of the state, with their access rules."""
+        return self._execution.users
+
+    def is_short(self, node_id: int) -> bool:
+        """Return whether a node has said that it has little room on its disk (`disk_full.py`)."""
+        return b"%d" % node_id in self._keyspace.shortages
+
+    def next_deadline(self) -> int | None:
+        """Return the earliest deadline in the keyspace. It may be too early, and is never too late."""
+        return self._keyspace.next_deadline()
+
+    def sizes(self) -> dict[int, tuple[int, int]]:
+        """Return, for each database that is not empty, how many keys it has and how many have a deadline."""
+        return self._keyspace.sizes()
+
+    def unloadable_items(self) -> int:
+        """Return how many stored users, settings and function libraries this node cannot load."""
+        libraries = self._execution.scripting.unloadable()
+        return len(self.users.unreadable) + len(self._keyspace.settings.unreadable) + len(libraries)
+
+    def settings(self) -> dict[str, int]:
+        """Return the replicated settings."""
+        return self._keyspace.settings.values()
+
+    def flush(self) -> None:
+        """Make everything that is committed survive a crash."""
+        self.begin_flush()()
+
+    def begin_flush(self) -> Callable[[], None]:
+        """Send all ended runs to the store; the function that is returned waits until they are durable."""
+        return self._keyspace.begin_flush()
+
+    def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
+        """Begin to read all rows of the committed state, on any thread."""
+        return self._keyspace.begin_scan()
+
+    def restore(self, state: StateStore) -> None:
+        """Go over to another store. Changes that are not written yet are dropped."""
+        self._evicted_bytes = self.evicted_bytes
+        self._open(state)
+
+    def digest(self) -> bytes:
+        """Return a hash over everything that is committed."""
+        return self._keyspace.digest()

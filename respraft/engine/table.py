@@ -1,0 +1,99 @@
+"""Tables of commands: they find a command by its name, and refuse unknown ones.
+
+`check` runs for each command that a client sends. The usual case is one dictionary lookup and two
+comparisons. For that the table holds each name in both usual spellings, upper-case and lower-case.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from typing import Final
+
+from respraft.engine.definition import Args, Definition, Kind
+from respraft.resp.errors import ReplyError, unknown_command, unknown_subcommand
+
+
+class CommandTable:
+    """The commands of a server. Immutable."""
+
+    def __init__(
+        self,
+        definitions: Iterable[Definition],
+        allows: Callable[[int], bool] = lambda _level: True,
+        *,
+        refused: Mapping[bytes, str] | None = None,
+    ) -> None:
+        """Take definitions of commands and of subcommands, in any order.
+
+        Args:
+            definitions: The commands.
+            allows: Tells whether commands of a feature level may be used now (`Replica.allows`).
+            refused: Other commands that clients may send, and why they are refused.
+
+        Raises:
+            ValueError: A name is defined twice.
+        """
+        self._allows = allows
+        self.refused: Final[Mapping[bytes, str]] = refused or {}
+        commands: dict[bytes, Definition] = {}
+        subcommands: dict[bytes, dict[bytes, Definition]] = {}
+        for definition in definitions:
+            name, _, second_word = definition.name.partition(b"|")
+            family = subcommands.setdefault(name, {}) if second_word else commands
+            if family.setdefault(second_word or name, definition) is not definition:
+                raise ValueError(f"the command {definition.full_name} is defined twice")
+        for name, family in subcommands.items():
+            container = commands.get(name) or Definition(name=name, arity=-2, kind=Kind.LOCAL)
+            commands[name] = replace(container, subcommands=family)
+        self.commands: Final = tuple(commands.values())
+        """All commands. Subcommands are in the definition of their command."""
+        self.by_name: Final[dict[bytes, Definition]] = {
+            spelling: definition for name, definition in commands.items() for spelling in (name, name.lower())
+        }
+        """Each command under two spellings of its name."""
+
+    def lookup(self, name: bytes) -> Definition | None:
+        """Return the command of that name, in any mix of upper and lower case."""
+        return self.by_name.get(name) or self.by_name.get(name.upper())
+
+    def named(self, full_name: bytes) -> Definition | None:
+        """Return the command or the subcommand (`client|kill`) of that name."""
+        name, separator, second_word = full_name.partition(b"|")
+        definition = self.lookup(name)
+        if definition is None or not separator:
+            return definition
+        return definition.subcommands.get(second_word.upper())
+
+    def check(self, args: Args) -> Definition | ReplyError:
+        """Return the definition of what a client sent, or the error that refuses it.
+
+        For `CLIENT KILL ...` this is the definition of `CLIENT|KILL`. The number of words is right then. The
+        words themselves are not checked. `args` has one word at least.
+        """
+        name = args[0]
+        definition = self.by_name.get(name) or self.by_name.get(name.upper())
+        if definition is None:
+            return self._refusal(name.upper()) or unknown_command(name, args[1:])
+        if definition.subcommands and len(args) > 1:
+            subcommand = definition.subcommands.get(args[1].upper())
+            if subcommand is None:
+                refusal = self._refusal(b"%b|%b" % (definition.name, args[1].upper()))
+                return refusal or unknown_subcommand(definition.name.decode("ascii"), args[1])
+            definition = subcommand
+        if definition.words_min <= len(args) <= definition.words_max:
+            level = definition.level
+            return definition if level == 1 or self._allows(level) else _not_yet(definition)
+        return definition.refuse_length(len(args))
+
+    def _refusal(self, name: bytes) -> ReplyError | None:
+        reason = self.refused.get(name)
+        if reason is None:
+            return None
+        return ReplyError("ERR", f"{name.decode('ascii').replace('|', ' ')} is refused: {reason}")
+
+
+def _not_yet(definition: Definition) -> ReplyError:
+    return ReplyError(
+        "ERR",
+        f"command '{definition.full_name}' needs feature level {definition.level}. Some nodes of the cluster "
+        "do not support it yet: upgrade them, then retry",
+    )

@@ -1,0 +1,95 @@
+"""Changes of one ordered map (`rows.py`) that the store does not have yet."""
+
+import heapq
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from respraft.keyspace.record import all_placed, placed, without_place
+from respraft.keyspace.sorted_keys import KeyOrder
+
+UNKNOWN: Final = bytes(bytearray(b"\xffunknown"))
+"""What a lookup returns where a layer has no row of that key. Compare by identity (`is`)."""
+
+
+class StoreWrite:
+    """One atomic write to the store. All maps that take part in it share this object."""
+
+    __slots__ = ("done",)
+
+    def __init__(self) -> None:
+        self.done = False
+        """True when the store has everything: iterations need the changes in memory no more."""
+
+
+class Changes:
+    """What one write changes in one map."""
+
+    __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "rows", "write")
+
+    def __init__(self, *, placed: bool, hides: bool = False, clears: bool = False) -> None:
+        self.placed = placed
+        """Whether the map is placed."""
+        self.rows: dict[bytes, bytes | None] = {}
+        """New values. None: the row is deleted."""
+        self.created: set[bytes] = set()
+        """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
+        self.copies: dict[bytes, list[int]] = {}
+        """Where the journal may have old values of a row (`Rows._needs_copy`)."""
+        self.hides = hides
+        """True: no row below counts."""
+        self.clears = clears
+        """True: the store must delete the rows that it has of this map, before it gets these."""
+        self.write = StoreWrite()
+        self._order: KeyOrder | None = None  # Made for the first iteration.
+
+    def order(self) -> KeyOrder:
+        """Return the keys of all changed rows, deleted ones included, each with its place."""
+        if self._order is None:
+            self._order = KeyOrder(self.in_order(list(self.rows)))
+        return self._order
+
+    def in_order(self, keys: list[bytes]) -> list[bytes]:
+        """Return keys in the form that decides their order, in the store and in iterations."""
+        return all_placed(keys) if self.placed else keys
+
+    def add_keys(self, keys: Iterable[bytes]) -> None:
+        """Note that `rows` gets new keys."""
+        if self._order is not None:
+            for key in keys:
+                self._order.add(placed(key) if self.placed else key)
+
+    def discard_key(self, key: bytes) -> None:
+        """Note that `rows` loses a key."""
+        if self._order is not None:
+            self._order.discard(placed(key) if self.placed else key)
+
+
+def newest(key: bytes, over: list[Changes]) -> bytes | None:
+    """Return the value of a row that some of the changes have; None: it is deleted.
+
+    Args:
+        key: As `Changes.order` has it.
+        over: The changes of one map, newest first.
+    """
+    if over[0].placed:
+        key = without_place(key)
+    for changes in over:
+        value = changes.rows.get(key, UNKNOWN)
+        if value is not UNKNOWN:
+            return value
+    return None
+
+
+def changed_keys(over: list[Changes], low: bytes, high: bytes | None, *, reverse: bool) -> Iterator[bytes]:
+    """Yield the changed keys of a range in order, each once."""
+    orders = [changes.order() for changes in over if changes.rows]
+    runs = [order.backwards(low, high) if reverse else order.between(low, high) for order in orders]
+    return runs[0] if len(runs) == 1 else _each_once(heapq.merge(*runs, reverse=reverse))
+
+
+def _each_once(keys: Iterator[bytes]) -> Iterator[bytes]:
+    previous = None
+    for key in keys:
+        if key != previous:
+            yield key
+        previous = key

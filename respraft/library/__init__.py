@@ -1,0 +1,1 @@
+"""A node inside a Python program, with the user's state machine."""

@@ -1,0 +1,396 @@
+"""Run scripts (EVAL), and keep them compiled."""
+
+from dataclasses import dataclass
+from hashlib import sha1
+from typing import Any, Final
+
+from respraft.lua.shebang import body_of, script_flags
+from respraft.lua.state import (
+    ADDRESSES,
+    CALL_UNITS,
+    EARNING_CALLS_MAX,
+    LIST_AT,
+    PLAIN_KEYS,
+    SIMPLE,
+    STAND_INS,
+    Host,
+    OutOfMemory,
+    OutOfMemoryLate,
+    State,
+)
+from respraft.lua.values import to_error, to_integer, to_reply
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
+
+WORK_MAX: Final = 1_000_000
+"""Units that one script may spend: 0.2 s at worst. A unit is an instruction of Lua."""
+
+COMMAND_WORK_MAX: Final = 5 * WORK_MAX
+"""When the scripts of a command have spent more than this, no other begins. A transaction can run many: a job
+queue adds hundreds of jobs at once, with a script for each."""
+
+RUN_UNITS: Final = 50
+"""What each run costs besides its own work."""
+
+NEW_STATE_UNITS: Final = 10_000
+"""What a run costs besides if it needs a new Lua state, from feature level 3."""
+
+OBJECT_KEYS_FACTOR: Final = 10
+"""A run that stops at an object key ends its Lua state if it has allocated much. Nodes measure that
+differently. So it pays its own work this many times instead, up to NEW_STATE_UNITS."""
+
+MEMORY_BYTES_MAX: Final = 64 << 20
+"""What one run may allocate. Nothing is freed before its end, so this bounds the work for allocating, too."""
+
+FIRST_TRY_BYTES_MAX: Final = MEMORY_BYTES_MAX // 4
+"""The same in a used Lua state. What is left there makes less difference than the other three quarters."""
+
+GARBAGE_BYTES_MAX: Final = 2 << 20
+"""Free the memory of runs when it is more than this."""
+
+KEPT_BYTES_MAX: Final = 6 << 20
+"""Take a new Lua state when the old one keeps more than this."""
+
+CODE_BYTES_MAX: Final = 1 << 20
+"""Compiling takes about 0.2 s for this size."""
+
+COMPILED_MAX: Final = 1000
+"""So many scripts stay compiled. Others are compiled again."""
+
+
+def too_much_work() -> ReplyError:
+    """The script was stopped, and has changed nothing."""
+    return ReplyError("ERR", "the script does too much work. It was stopped, and nothing was changed")
+
+
+def too_much_memory() -> ReplyError:
+    """The script was stopped, and has changed nothing."""
+    return ReplyError("ERR", "the script needs too much memory. It was stopped, and nothing was changed")
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """What one run may use. All nodes must have the same limits, except for `first_try_bytes`."""
+
+    work: int = WORK_MAX
+    memory_bytes: int = MEMORY_BYTES_MAX
+    first_try_bytes: int = FIRST_TRY_BYTES_MAX
+
+
+DEFAULT_LIMITS: Final = Limits()
+
+
+class NeedsSeed(Exception):
+    """A run with NO_SEED has called math.random."""
+
+
+@dataclass(frozen=True, slots=True)
+class Script:
+    """A script without mistakes."""
+
+    text: bytes
+    read_only: bool
+    """It says of itself that it does not write."""
+
+
+class Interpreter:
+    """Runs scripts one after the other. Each one may change only what its host changes."""
+
+    def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
+        """Prepare the first Lua state."""
+        self._limits = limits
+        self.work_left = COMMAND_WORK_MAX
+        """What is left for the scripts of this command. Set it to COMMAND_WORK_MAX for each one, and begin
+        no script if it is negative."""
+        self.like_0_1_0 = False
+        """Nodes with release 0.1.0 may run the same scripts. They must end the same way on all nodes."""
+        self.like_0_2_0 = False
+        """The same for release 0.2.0 or an earlier one."""
+        self._plain = self._running = _Runner(limits, PLAIN_KEYS)
+        self._runners = {PLAIN_KEYS: self._plain}
+
+    @property
+    def memory_bytes(self) -> int:
+        """Return how much memory Lua uses."""
+        return sum([runner.state.used() for runner in self._runners.values()])
+
+    def compile(self, text: bytes) -> Script:
+        """Compile a script, and keep it for some time.
+
+        Raises:
+            ReplyError: the script has a mistake.
+        """
+        script = self._plain.scripts.get(text)
+        if script is None:
+            flags = script_flags(text)
+            compiled = self._plain.compiled(text, library=False)
+            if isinstance(compiled, bytes):
+                raise _not_compiled(compiled)
+            script = self._plain.scripts[text] = Script(text, flags is not None and "no-writes" in flags)
+        return script
+
+    def run(self, script: Script, words: list[bytes], keys: int, host: Host, seed: int) -> Reply:
+        """Run a script, and return its reply. An error of the script is returned as a ReplyError.
+
+        Args:
+            script: From `compile`.
+            words: KEYS, and behind them ARGV.
+            keys: How many of the words are keys.
+            host: Executes the commands of the script. An exception that it raises is raised here again.
+            seed: Where math.random begins. It must be the same on every node.
+
+        Raises:
+            ReplyError: the script has reached a limit. What it has changed must be undone.
+            NeedsSeed: see there.
+        """
+        result = self._execute(None, script.text, words, keys, host, seed)
+        if isinstance(result, bytes):
+            raise _not_compiled(result)
+        if len(result) == SIMPLE:
+            return self.reply_of(result, b"")
+        return self.reply_of(result, sha1(script.text, usedforsecurity=False).hexdigest().encode())
+
+    def run_library(
+        self, code: bytes, called: bytes | None, words: list[bytes], keys: int, host: Host, seed: int
+    ) -> tuple[Any, ...] | bytes:
+        """Load a library, and call one of its functions. `functions.py` uses this.
+
+        Args:
+            code: The source.
+            called: The name of a function, or None to get the list of the functions.
+            words: As for `run`.
+            keys: As for `run`.
+            host: As for `run`.
+            seed: As for `run`.
+
+        Returns:
+            A result of `State.run`, or the text of the mistake if the code cannot be compiled.
+        """
+        return self._execute(called or False, code, words, keys, host, seed)
+
+    def reply_of(self, result: tuple[Any, ...], title: bytes) -> Reply:
+        """Return the reply for a result of `State.run`. `title` names the script or function in errors."""
+        if len(result) == SIMPLE:
+            return to_integer(result[1]) if type(result[1]) is float else result[1]
+        if result[1] is True:
+            return to_reply(result[LIST_AT:], like_0_1_0=self.like_0_1_0)
+        text, source, line = result[2:5]
+        if source is not None and line is not None:
+            text = b"%b script: %b, on %b:%d." % (text, title, source, line)
+        return to_error(text)
+
+    def take_work(self, units: int) -> None:
+        """Count the work of a command as work of the script. `Host.call` may use this."""
+        self._running.take_work(units)
+
+    @property
+    def _most_work(self) -> int:
+        """Units that are charged for a run that has reached a limit."""
+        return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * CALL_UNITS)
+
+    def _execute(
+        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+    ) -> tuple[Any, ...] | bytes:
+        """Run something, and count its work. Return a result of `State.run`, or the mistake in the code."""
+        try:
+            self._running = self._plain
+            result = self._plain.run(self, called, text, words, keys, host, seed)
+            if len(result) > SIMPLE and _reason(result) == b"keys":
+                result = self._execute_with_object_keys(called, text, words, keys, host, seed)
+        except OutOfMemory as error:
+            self.work_left -= self._most_work  # It took as long as much work does.
+            raise (too_much_work() if isinstance(error, _TooMuchFor010) else too_much_memory()) from None
+        if isinstance(result, bytes):
+            return result
+        if len(result) > SIMPLE:
+            if _reason(result) == b"seed":
+                raise NeedsSeed
+            if _reason(result) == b"work":
+                self.work_left -= self._most_work
+                raise too_much_work()
+        self.work_left -= RUN_UNITS + int(result[0])
+        return result
+
+    def _execute_with_object_keys(
+        self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
+    ) -> tuple[Any, ...] | bytes:
+        """Begin a run again that has used a table or a function as a key.
+
+        Earlier releases have no stand-ins, and count other instructions. So a run that is the same on all of
+        their nodes is repeated in their way.
+        """
+        host.undo()
+        result = self._use(STAND_INS).run(self, called, text, words, keys, host, seed)
+        if not self.like_0_2_0 and isinstance(result, tuple):
+            self.work_left -= min(NEW_STATE_UNITS, OBJECT_KEYS_FACTOR * (RUN_UNITS + int(result[0])))
+        if (
+            self.like_0_2_0
+            and not self._running.needs_stand_ins
+            and _reason(result) not in (b"work", b"seed")
+        ):
+            host.undo()
+            return self._use(ADDRESSES).run(self, called, text, words, keys, host, seed)
+        return result
+
+    def _use(self, keys: bytes) -> "_Runner":
+        if keys not in self._runners:
+            self._runners[keys] = _Runner(self._limits, keys)
+        self._running = self._runners[keys]
+        return self._running
+
+
+def _reason(result: tuple[Any, ...] | bytes) -> Any:
+    """Return why a run has failed (`finish` in `lua/sandbox/run.lua`), or None."""
+    return result[-1] if isinstance(result, tuple) and len(result) > SIMPLE and result[1] is False else None
+
+
+def _is_stopped(result: tuple[Any, ...]) -> bool:
+    return _reason(result) not in (None, False, b"library")
+
+
+def _not_compiled(mistake: bytes) -> ReplyError:
+    return to_error(b"ERR Error compiling script (new function): " + mistake)
+
+
+class _TooMuchFor010(OutOfMemory):
+    """Release 0.1.0 gives up this run without trying the full limit, and says that it did too much work."""
+
+
+class _Runner:
+    """A Lua state that is used again and again, with the results of a new one."""
+
+    def __init__(self, limits: Limits, keys: bytes) -> None:
+        """`keys` is as for `State`."""
+        self._limits, self._keys = limits, keys
+        self.scripts: dict[bytes, Script] = {}
+        self._compiled: tuple[dict[bytes, Any], dict[bytes, Any]] = {}, {}
+        """Scripts and libraries, by their texts."""
+        self.state = State(limits.first_try_bytes, keys)
+        self._fresh: State | None = None
+        """The new state that runs a script again, because it needs more memory."""
+        self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
+        self.needs_stand_ins = False
+        """See `State.needs_stand_ins`."""
+
+    def take_work(self, units: int) -> None:
+        """See `State.take_work`."""
+        (self._fresh or self.state).take_work(units)
+
+    def compiled(self, text: bytes, *, library: bool) -> Any:
+        """Return a Lua function, or the text of the mistake. The next call may end its Lua state."""
+        compiled = self._compiled[library].get(text)
+        if compiled is None:
+            compiled = self._compile(body_of(text), library=library)
+            if isinstance(compiled, bytes):
+                self._tidy()
+            else:
+                self._compiled[library][text] = compiled
+        return compiled
+
+    def run(
+        self,
+        owner: Interpreter,
+        called: bytes | bool | None,
+        text: bytes,
+        words: list[bytes],
+        keys: int,
+        host: Host,
+        seed: int,
+    ) -> tuple[Any, ...] | bytes:
+        """Return a result of `State.run`, or the mistake in the code.
+
+        Raises:
+            OutOfMemory: even a new state with the full limit has not enough.
+        """
+        # Release 0.1.0 ends some runs at the first limit. Only a new state reaches that on all nodes alike.
+        for is_new in _TWO_TRIES if owner.like_0_1_0 else _ONE_TRY:
+            compiled = self.compiled(text, library=called is not None)
+            if isinstance(compiled, bytes):
+                return compiled
+            try:
+                result = self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
+                # An overflow can hide that the memory has run out, if the sandbox has no stack to notice it.
+                if not self.state.has_overflowed or _is_stopped(result):
+                    return result
+            except OutOfMemory as error:
+                self._renew()
+                if is_new and isinstance(error, OutOfMemoryLate):
+                    raise _TooMuchFor010 from None
+            finally:
+                self._tidy()
+            host.undo()
+        state = self._fresh = State(self._limits.memory_bytes, self._keys)
+        try:
+            compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)
+            result = self._run_in(state, owner, compiled, called, words, keys, host, seed)
+            # All nodes get here after an overflow, but not all for lack of memory.
+            if state.has_overflowed and not _is_stopped(result) and not owner.like_0_2_0:
+                owner.work_left -= NEW_STATE_UNITS
+            return result
+        finally:
+            self._fresh = None
+            state.close()
+
+    def _run_in(
+        self,
+        state: State,
+        owner: Interpreter,
+        compiled: Any,
+        called: bytes | bool | None,
+        words: list[bytes],
+        keys: int,
+        host: Host,
+        seed: int,
+    ) -> tuple[Any, ...]:
+        state.be_like_0_1_0(owner.like_0_1_0)
+        state.be_like_0_2_0(owner.like_0_2_0)
+        result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
+        if self._keys == STAND_INS:
+            self.needs_stand_ins = state.needs_stand_ins()
+        return result
+
+    def _compile(self, code: bytes, *, library: bool) -> Any:
+        if len(code) > CODE_BYTES_MAX:
+            return b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
+        if len(self._compiled[0]) + len(self._compiled[1]) >= COMPILED_MAX:
+            self._renew()
+        for is_new in _TWO_TRIES:
+            try:
+                compiled = self.state.compile(code, _NAMES[library], library=library)
+            except OutOfMemory:
+                pass
+            except BaseException:
+                self._renew()
+                raise
+            else:
+                # Near the limit, a new state decides. It may need more for a moment.
+                if is_new or 2 * self.state.used() < self._limits.first_try_bytes:
+                    return compiled
+            self._renew()
+        return b"not enough memory"
+
+    def _tidy(self) -> None:
+        """Prepare the state for the next run, however the last one has ended."""
+        state = self.state
+        used = state.used_before = state.used()
+        if state.has_overflowed or state.lacks_memory:
+            self._renew()
+        elif used > self._clean_at:
+            if state.collect() > KEPT_BYTES_MAX:
+                self._renew()
+            self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
+
+    def _renew(self) -> None:
+        """Take a new Lua state."""
+        self.scripts, self._compiled = {}, ({}, {})
+        self.state.close()
+        self.state = State(self._limits.first_try_bytes, self._keys)
+        self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
+
+
+_ONE_TRY: Final = (False,)
+_TWO_TRIES: Final = (False, True)
+"""For each try, whether its state is sure to be new."""
+
+_NAMES: Final = (b"@user_script", b"@user_function")
+"""How errors name the code of scripts, and that of libraries."""

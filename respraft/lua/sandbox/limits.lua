@@ -1,0 +1,289 @@
+-- Counts the work of a script, and stops the script past the limit in a way that it cannot catch.
+-- One unit is one instruction of Lua. Functions in C charge for what they do.
+--
+-- The instructions of the sandbox count, too, and all releases of a feature level must count the same. So a
+-- change in any file of the sandbox keeps the number of instructions, and the places among them at which
+-- `spent` is read and written (`tests/unit/scripts/test_counts.py`).
+
+local core = ...
+local error, find, max, min, rawget = error, string.find, math.max, math.min, rawget
+local select, type = select, type
+local sethook, weigh_strings = debug.sethook, core.host.weigh_strings
+local period, bytes_per_unit = core.period, core.bytes_per_unit
+
+local STOPPED = "the script was stopped"
+local NO_MEMORY = "not enough memory"
+
+local LONG_BYTES, FREE_STRINGS, FREE_DIGITS = 32, 500, 250
+local PRIME = 2 ^ 31 - 1
+
+local spent, work_max = 0, math.huge
+local odd_keys, doubles, deleted = 0, 0, 0 -- In tables.
+local next_sample, drawn = 0, 1 -- See `core.made`.
+local stopped = false
+local first_reason -- It outlasts `stopped`, because a tick can come while `end_run` resets that.
+local price = 1 -- What an instruction costs.
+local long_strings = 0
+local call_units, earning_calls_max = core.call_units, core.earning_calls_max
+local earning_calls = 0 -- How many more calls raise the limit in this run.
+
+local OWN_PRICE = 1 / 6 -- The slowest instructions of scripts take much longer than those of the sandbox.
+
+-- A tick is lost if it comes between reading and writing `spent`, and a loop can have all its ticks there. So
+-- the ticks have a limit of their own. It leaves room for the instructions that do not count.
+local INSTRUCTIONS_PER_UNIT_MAX = 12
+local ticks_max, ticks_left = 0, math.huge
+
+local tick
+
+local function stop(reason)
+  first_reason = first_reason or reason
+  stopped, ticks_left = first_reason, 0
+  sethook(tick, "", period) -- What still runs has a whole period, and no more.
+  error(STOPPED, 0)
+end
+
+local function stop_at_tick()
+  if work_max < math.huge then stop("work") end -- Otherwise the run has ended.
+end
+
+assert(period == 250, "a constant saves an instruction in `tick`")
+
+function tick()
+  local total, left = spent + 250 * price, ticks_left - 1
+  spent = total
+  ticks_left = left
+  if total > work_max or left < 0 then stop_at_tick() end
+end
+
+local function charge(units)
+  if units > 0 then spent = spent + units end -- Not for a NaN.
+  if spent > work_max or stopped then stop("work") end
+end
+
+-- Take back the cost of instructions that have just run.
+function core.refund(units)
+  spent = spent - units
+end
+
+-- Lua ends the process if it has no memory to grow the stack of a coroutine that does not run. There is always
+-- room for a few values.
+local has_room, FEW_VALUES = core.host.has_room, 16
+
+-- Charge for resuming a coroutine with so many values.
+function core.charge_resume(count)
+  spent = spent + 10
+  if spent > work_max then stop("work") end
+  if count > FEW_VALUES and not has_room() then stop("memory") end
+end
+
+local EARNING_UNITS = 16 -- The instructions of `charge_call` do not count.
+
+-- Charge for calling a command. The call raises the limit, so that a script can work on many jobs of a queue.
+function core.charge_call(units)
+  if earning_calls > 0 then earning_calls, work_max = earning_calls - 1, work_max + call_units end
+  charge(units - EARNING_UNITS)
+end
+
+-- Begin a run, which may spend so many units. The count of instructions begins anew, too. `seed` is the same
+-- on every node.
+function core.begin(units, seed)
+  sethook(tick, "", period) -- What is left of the last period must not end behind the next line.
+  spent, work_max, stopped, first_reason = 0, units, false, nil
+  odd_keys, doubles, deleted = 0, 0, 0
+  earning_calls = earning_calls_max
+  ticks_max = (units + earning_calls_max * call_units) * INSTRUCTIONS_PER_UNIT_MAX / period
+  ticks_left = ticks_max
+  next_sample, drawn = FREE_STRINGS, seed % PRIME + 1
+  sethook(tick, "", period)
+end
+
+-- Count the instructions of another coroutine. A coroutine begins with a new count, so it pays for a whole
+-- one.
+function core.watch(thread)
+  charge(period)
+  sethook(thread, tick, "", period)
+end
+
+-- The script has ended. What runs until `end_run` belongs to the sandbox.
+function core.end_script()
+  price = price * OWN_PRICE
+end
+
+-- End the run. Return the units that it spent, and the limit that stopped it.
+function core.end_run()
+  local reason = stopped
+  work_max, stopped, price, long_strings = math.huge, false, 1, 0
+  return spent, reason
+end
+
+-- Call this behind `end_run`. Return the least that the run costs, however many ticks it has lost.
+function core.end_ticks()
+  local left = ticks_left
+  ticks_left = math.huge
+  return core.like_0_2_0 and -math.huge or (ticks_max - left) * period / INSTRUCTIONS_PER_UNIT_MAX
+end
+
+-- Strings can make Lua slow by what they contain (`lua/strings.py`). So Python looks at strings with a long
+-- number in front, and at all long strings once there are many.
+-- Before a run.
+function core.set_price(new_price)
+  price = new_price
+end
+
+function core.raise_price(units, new_price)
+  price = max(price, new_price)
+  charge(units)
+end
+
+local function weigh_long(text)
+  long_strings = long_strings + 1
+  if #text > bytes_per_unit then charge(#text / bytes_per_unit) end
+  if long_strings > FREE_STRINGS or #text > FREE_DIGITS and find(text, "^[%s%d%.%+%-nN]") then
+    core.raise_price(weigh_strings(text))
+  end
+end
+
+-- Python looks at some of the short strings, too. Nobody can know at which.
+local SAMPLED = 64
+
+local function weigh_short(text)
+  drawn = drawn * 16807 % PRIME
+  next_sample = drawn % SAMPLED
+  core.raise_price(weigh_strings(text))
+end
+
+-- Charge for a string that was made, and return it.
+function core.made(text, ...)
+  if #text >= LONG_BYTES then
+    weigh_long(text)
+  elseif next_sample == 0 then
+    weigh_short(text)
+  else
+    next_sample = next_sample - 1
+  end
+  return text, ...
+end
+local made = core.made
+
+-- Charge for a function in C that goes through a text character by character.
+local CHARACTERS_PER_UNIT = 64
+
+function core.charge_characters(count)
+  if count > CHARACTERS_PER_UNIT then charge(count / CHARACTERS_PER_UNIT) end
+end
+
+-- C compares strings in pieces that end with a zero byte. Return what that costs.
+local ZERO_BYTES_PER_UNIT = 32
+
+function core.comparison_cost(one, other)
+  local length = min(#one, #other)
+  if length < bytes_per_unit then return 0 end
+  return length / (find(one, "\0", 1, true) and ZERO_BYTES_PER_UNIT or bytes_per_unit)
+end
+local comparison_cost = core.comparison_cost
+
+local function count_values(...)
+  charge(select("#", ...) / 8)
+end
+
+-- Some tables make Lua slow by what was put into them:
+--  * Numbers that are no small integers can all have the same place in the hash table.
+--  * Lua finds the length of a list by doubling. If all these numbers are keys, it looks at each element.
+--  * `next` goes over all places that are empty.
+local USUAL, DOUBLES_MAX = 2 ^ 20, 8
+local ODD_KEYS_PER_PRICE, DELETED_PER_UNIT = 200, 300
+-- Looking at a stored value, or at a joined string, takes more instructions than these. They do not count.
+local STORE_UNITS, JOIN_UNITS = 12, 20
+
+local function note_odd(contents, key)
+  odd_keys = odd_keys + 1
+  price = max(price, 1 + odd_keys / ODD_KEYS_PER_PRICE)
+  if type(contents) ~= "table" or key ~= key then return end
+  if rawget(contents, key * 2) ~= nil or rawget(contents, key / 2) ~= nil then
+    doubles = doubles + 1
+    if doubles > DOUBLES_MAX then stop("work") end
+  end
+end
+
+-- Called before a table is gone through from its beginning.
+function core.charge_deleted()
+  if deleted > DELETED_PER_UNIT then charge(deleted / DELETED_PER_UNIT) end
+end
+
+-- Called by the instructions that `lua/bytecode.py` inserts: with a string that was made, with two values that
+-- will be compared, or with a table, a key, a value and true. With true alone it returns the function that
+-- takes all values of `...`.
+function core.weigh_with_any_keys(one, other, value, is_stored)
+  if is_stored then
+    spent = spent - STORE_UNITS
+    if value == nil then deleted = deleted + 1 end
+    if type(other) == "number" and not (other < USUAL and other > -USUAL and other % 1 == 0) then
+      note_odd(one, other)
+    end
+  elseif other == nil then
+    if one == true then return count_values end
+    if type(one) == "string" then
+      spent = spent - JOIN_UNITS
+      made(one)
+    end
+  elseif type(one) == "string" and type(other) == "string" then
+    charge(comparison_cost(one, other))
+  end
+end
+
+-- The same with as many instructions, but a key that is neither a number nor a string stops the run. It begins
+-- again with `stand_ins.lua`.
+function core.weigh_with_plain_keys(one, other, value, is_stored)
+  if is_stored then
+    local total = spent - 12 -- STORE_UNITS.
+    if value == nil then
+      spent = total
+      deleted = deleted + 1
+      local kind = type(other)
+      if kind == "number" then
+        local key = other
+        if not (key < USUAL and key > -USUAL and key % 1 == 0) then note_odd(one, key) end
+      elseif kind ~= "string" then
+        stop("keys")
+      end
+    else
+      spent = total
+      local kind = type(other)
+      if kind == "number" then
+        local key = other
+        if not (key < USUAL and key > -USUAL and key % 1 == 0) then note_odd(one, key) end
+      elseif kind ~= "string" then
+        stop("keys")
+      end
+    end
+  elseif other == nil then
+    if one == true then return count_values end
+    if type(one) == "string" then
+      spent = spent - JOIN_UNITS
+      made(one)
+    end
+  elseif type(one) == "string" and type(other) == "string" then
+    charge(comparison_cost(one, other))
+  end
+end
+
+core.weigh = core.keys == "plain" and core.weigh_with_plain_keys or core.weigh_with_any_keys
+core.inserted = core.weigh
+core.object_keys = { stop = core.keys == "plain" and function() stop("keys") end } -- For the libraries.
+
+-- Let a limit through that was caught. Lua raises NO_MEMORY itself.
+function core.check(message)
+  if stopped then error(STOPPED, 0) end
+  if message == NO_MEMORY then stop("memory") end
+end
+
+core.charge, core.stop = charge, stop
+
+-- Functions that exchange code when the feature level changes. A test in that code would be one more instruction.
+core.switches = {}
+
+function core.be_like_0_2_0(is_like)
+  core.like_0_2_0 = is_like
+  for index = 1, #core.switches do core.switches[index](is_like) end
+end

@@ -1,0 +1,172 @@
+"""Convert replies of commands to Lua values, and results of scripts to replies, as Redis 7.0 does."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import (
+    BigNumber,
+    Decimal,
+    FlatMap,
+    NullArray,
+    PairMap,
+    Pairs,
+    Reply,
+    SetReply,
+    SimpleString,
+    Verbatim,
+)  # fmt: skip
+
+RESP3: Final = 3
+
+_INT64_MIN: Final = -(1 << 63)
+
+_PLAIN_NAMES: Final = frozenset({bytes, int, bool, type(None)})
+"""What strings, numbers and booleans become as keys of a map. Tables cannot be keys of a dict."""
+
+ELEMENT_BYTES: Final = 128
+"""Memory of an element in a Lua table, besides its text. Tables double their size when they grow."""
+
+
+def to_lua(reply: Reply, protocol: int) -> Any:
+    """Return a reply as bytes, numbers, booleans, and lists and dicts of these.
+
+    Each list and dict is a new object, because lupa takes equal objects for the same table.
+    """
+    kind = type(reply)
+    if kind is bytes or kind is int:
+        return reply
+    if isinstance(reply, list | tuple):
+        return [element if type(element) is bytes else to_lua(element, protocol) for element in reply]
+    if reply is None or isinstance(reply, NullArray):
+        return None if protocol == RESP3 else False
+    if isinstance(reply, ReplyError):
+        return {b"err": error_line(reply)}
+    if isinstance(reply, SimpleString):
+        return {b"ok": reply.text.encode("utf-8", "surrogateescape")}
+    return _to_resp3(reply) if protocol == RESP3 else _to_resp2(reply)
+
+
+def _to_resp2(reply: Any) -> Any:
+    if isinstance(reply, float):
+        return b"%.17g" % reply
+    if isinstance(reply, int):
+        return int(reply)
+    if isinstance(reply, Decimal | Verbatim):
+        return reply.text
+    if isinstance(reply, SetReply | FlatMap | PairMap):
+        return to_lua(list(reply.items), 2)
+    pairs = reply.items if isinstance(reply, Pairs) else reply.items()
+    return [to_lua(value, 2) for pair in pairs for value in pair]
+
+
+def _to_resp3(reply: Any) -> Any:
+    if isinstance(reply, int):  # Also a boolean.
+        return reply
+    if isinstance(reply, float):
+        return {b"double": reply}
+    if isinstance(reply, Decimal):
+        return {b"double": float(reply.text)}
+    if isinstance(reply, Verbatim):
+        return {b"verbatim_string": {b"format": reply.format.encode(), b"string": reply.text}}
+    if isinstance(reply, SetReply):
+        return {b"set": {to_lua(member, 3): True for member in reply.items}}
+    if isinstance(reply, Pairs):
+        return [[to_lua(value, 3) for value in pair] for pair in reply.items]
+    if isinstance(reply, FlatMap):
+        reply = PairMap(list(zip(reply.items[::2], reply.items[1::2], strict=True)))
+    pairs = reply.items if isinstance(reply, PairMap) else reply.items()
+    return {b"map": {to_lua(name, 3): to_lua(value, 3) for name, value in pairs}}
+
+
+def strings_in(value: Any) -> list[bytes]:
+    """Return the strings in a value of `to_lua`, and an empty one for each other element."""
+    found: list[bytes] = []
+    _add_strings(found, [value])
+    return found
+
+
+def _add_strings(found: list[bytes], values: list[Any]) -> None:
+    for value in values:
+        kind = type(value)
+        if kind is bytes:
+            found.append(value)
+            continue
+        found.append(b"")
+        if kind is list:
+            _add_strings(found, value)
+        elif kind is dict:
+            _add_strings(found, [each for pair in value.items() for each in pair])
+
+
+def error_line(error: ReplyError) -> bytes:
+    """Return an error as scripts see it: the code, then the text."""
+    return f"{error.code} {error.text}".encode("utf-8", "surrogateescape")
+
+
+def to_error(line: bytes) -> ReplyError:
+    """Return the reply for an error of a script."""
+    line = _one_line(line.strip(b"\r\n"))
+    code, _, text = line.decode("utf-8", "surrogateescape").partition(" ")
+    return ReplyError(code, text)
+
+
+def to_integer(value: float) -> int:
+    """Cut a number as C does on x86."""
+    return int(value) if abs(value) < 1 << 63 else _INT64_MIN
+
+
+def to_reply(tokens: Sequence[Any], *, like_0_1_0: bool = False) -> Reply:
+    """Build the reply from the list of `lua/sandbox/run.lua`.
+
+    Args:
+        tokens: The list.
+        like_0_1_0: Return a big number as a Decimal, as that release does. RAFT.ONCE stores replies, so all
+            nodes must have the same.
+    """
+    reply: Reply = _next_reply(iter(tokens), _SIMPLE_0_1_0 if like_0_1_0 else _SIMPLE)
+    return reply
+
+
+def _next_reply(tokens: Iterator[Any], simple: Mapping[bytes, Callable[[Any], Any]]) -> Any:
+    token = next(tokens)
+    if type(token) is bytes:
+        return token
+    if token is not True:
+        return token if type(token) is int else to_integer(token)
+    kind, value = next(tokens), next(tokens)
+    if kind == b"array":
+        return [_next_reply(tokens, simple) for _ in range(value)]
+    if kind == b"set":
+        return SetReply([_next_reply(tokens, simple) for _ in range(value)])
+    if kind == b"map":
+        items = [_next_reply(tokens, simple) for _ in range(2 * value)]
+        if all(type(name) in _PLAIN_NAMES for name in items[::2]):
+            return dict(zip(items[::2], items[1::2], strict=True))
+        return FlatMap(items)
+    return simple[kind](value)
+
+
+def _to_verbatim(text: bytes) -> Verbatim:
+    return Verbatim(text[:3].decode("latin-1"), text[4:])
+
+
+def _to_status(text: bytes) -> SimpleString:
+    return SimpleString(_one_line(text).decode("utf-8", "surrogateescape"))
+
+
+def _one_line(text: bytes) -> bytes:
+    """Keep a script from sending the beginning of another reply."""
+    return text.replace(b"\r", b" ").replace(b"\n", b" ")
+
+
+_SIMPLE: Final[dict[bytes, Callable[[Any], Any]]] = {
+    b"null": lambda _: None,
+    b"boolean": bool,
+    b"double": float,
+    b"big_number": lambda text: BigNumber(_one_line(text)),
+    b"error": to_error,
+    b"status": _to_status,
+    b"verbatim": _to_verbatim,
+}
+_SIMPLE_0_1_0: Final = _SIMPLE | {b"big_number": lambda text: Decimal(_one_line(text))}

@@ -1,0 +1,1 @@
+"""The HTTP port: health checks, /metrics, and the status page."""

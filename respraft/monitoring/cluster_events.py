@@ -1,0 +1,107 @@
+"""The recent events of all members, for the status page of each node.
+
+A node tells the others its last events when a link comes up, and whenever there is a new one, at most once in
+a period of the status page. The events of a node that has stopped stay on the pages of the others.
+"""
+
+from collections.abc import Callable, Collection
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import Meta
+
+from respraft.node.interface import NoticeReceiver
+from respraft.raft.message import NodeId
+from respraft.server.stats.events import EVENTS_MAX, Event, EventLog
+
+TOLD_MAX: Final = 30
+"""How many events a node tells the others."""
+
+TOLD_CHARACTERS_MAX: Final = 300
+"""Longer texts are cut, so that a notice has less than 64 KiB."""
+
+NOTICE_BYTES_MAX: Final = 64 << 10
+
+SAME_MS: Final = 5000
+"""If several nodes log the same text within this time, it is one event."""
+
+
+class ClusterEvent(Event, frozen=True):
+    """An event that one or more nodes have logged."""
+
+    nodes: tuple[NodeId, ...]
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=TOLD_MAX)]).decode
+
+
+class ClusterEvents(NoticeReceiver):
+    """See the module's docstring."""
+
+    def __init__(self, own: EventLog, tell: Callable[[NodeId, bytes], None]) -> None:
+        """Begin without events of other nodes.
+
+        Args:
+            own: What this node has logged.
+            tell: Sends a notice to the same object of another node.
+        """
+        self._own = own
+        self._tell = tell
+        self._told: dict[NodeId, bytes] = {}  # The last notice to each connected node.
+        self._others: dict[NodeId, list[Event]] = {}
+
+    def send(self) -> None:
+        """Tell the connected nodes the events of this node, if there are new ones."""
+        events = [
+            msgspec.structs.replace(event, text=event.text[:TOLD_CHARACTERS_MAX])
+            for event in self._own.last(TOLD_MAX)
+        ]
+        notice = _encode(events)
+        for peer, told in self._told.items():
+            if told != notice:
+                self._told[peer] = notice
+                self._tell(peer, notice)
+
+    def last(self, node_id: NodeId, members: Collection[NodeId]) -> list[ClusterEvent]:
+        """Return the last events of the cluster, the newest one at the end.
+
+        Args:
+            node_id: This node.
+            members: All members. Events of other nodes are forgotten.
+        """
+        self._others = {other: events for other, events in self._others.items() if other in members}
+        logged = [(event, node_id) for event in self._own.last()]
+        logged += [(event, other) for other, events in self._others.items() for event in events]
+        merged: dict[tuple[str, str], ClusterEvent] = {}
+        events: list[ClusterEvent] = []
+        for event, node in sorted(logged, key=lambda each: each[0].time_ms):
+            same = merged.get((event.level, event.text))
+            if same is None or event.time_ms - same.time_ms > SAME_MS or node in same.nodes:
+                nodes: tuple[NodeId, ...] = (node,)
+            else:
+                events.remove(same)
+                nodes = tuple(sorted((*same.nodes, node)))
+            new = ClusterEvent(**msgspec.structs.asdict(event), nodes=nodes)
+            merged[event.level, event.text] = new
+            events.append(new)
+        return events[-EVENTS_MAX:]
+
+    # -- NoticeReceiver ------------------------------------------------------------------------------
+
+    def link_up(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`."""
+        self._told[peer] = b""
+
+    def link_down(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`."""
+        self._told.pop(peer, None)
+
+    def on_notice(self, sender: NodeId, data: bytes) -> None:
+        """Take the events of another node."""
+        if len(data) > NOTICE_BYTES_MAX:
+            raise ValueError(f"it has {len(data)} bytes of events")
+        try:
+            self._others[sender] = _decode(data)
+        except msgspec.DecodeError as error:
+            raise ValueError(f"it has no valid events: {error}") from error

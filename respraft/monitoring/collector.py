@@ -1,0 +1,207 @@
+"""Update the metrics from the status of a server."""
+
+import time
+from collections.abc import Iterable, Mapping
+from itertools import accumulate
+from math import inf
+from typing import Final
+
+from prometheus_client import Counter
+
+from respraft.engine.command_stats import BUCKETS, Usage
+from respraft.engine.definition import Definition
+from respraft.engine.documentation import group
+from respraft.monitoring.large_keys import LargeCollectionWatch
+from respraft.peer.interface import PeerStatus
+from respraft.raft.message import NOBODY, NodeId
+from respraft.raft.ready import Role
+from respraft.replica.status import ReplicaStatus
+from respraft.server.server import Server
+from respraft.server.stats import metrics
+from respraft.server.stats.disk import free_bytes_of
+from respraft.server.stats.histograms import Counts
+from respraft.server.stats.status import Counters, size_of
+
+# How long the commands of each family keep this node busy, from what INFO commandstats shows.
+#
+# COMMAND DOCS calls a family the `group` of a command.
+
+
+_OTHER: Final = "other"
+"""Commands that no client can send, such as the notes of nodes about their disks."""
+
+_SHOWN: Final = range(1, 22, 2)
+"""Buckets of `Usage` whose bounds Prometheus gets: 2 us, 8 us, 32 us, up to 2 s. More buckets would take more
+time on the event loop, which writes the metrics."""
+
+assert _SHOWN[-1] < BUCKETS
+
+
+class Families:
+    """Adds up the commands of each family."""
+
+    def __init__(self, commands: Iterable[Definition]) -> None:
+        """Take all commands of the server."""
+        self._groups = {definition.full_name: group(definition) for definition in commands}
+        self._names = sorted({*self._groups.values(), _OTHER})
+
+    def totals(self, usage: Mapping[str, Usage]) -> dict[str, Usage]:
+        """Return how the commands of each family were used.
+
+        Families without commands are there, too. If the series of a family began with its first command,
+        Prometheus would not count this command.
+
+        Args:
+            usage: Of each command.
+        """
+        totals = {name: Usage() for name in self._names}
+        for name, each in usage.items():
+            totals[self._groups.get(name.partition("|")[0], _OTHER)].add(each)
+        return totals
+
+
+def histogram(usage: Usage) -> Counts:
+    """Return how many calls took how many seconds."""
+    calls = list(accumulate(usage.histogram))
+    bounds = [(repr((1 << place) / 1_000_000), float(calls[place])) for place in _SHOWN]
+    return [*bounds, ("+Inf", float(usage.calls))], usage.took_us / 1_000_000
+
+
+class Figures:
+    """Updates the metrics: histograms in `collect`, gauges and counters in `update`."""
+
+    def __init__(self, server: Server) -> None:
+        """Read from the parts of `server`."""
+        self._server = server
+        self._totals: dict[int, float] = {}
+        self._peers: set[NodeId] = set()  # Peers that have metrics.
+        self._leader = NOBODY
+        self._large = LargeCollectionWatch(server.slow_log.meter.large, server.client_config, time.monotonic)
+        self._families = Families(server.table.commands)
+
+    def collect(self) -> None:
+        """Move the samples into the histograms. Call this about once a second, so that there are few
+        samples."""
+        driver = self._server.driver
+        samples = self._server.replica.take_samples()
+        metrics.COMMAND_SECONDS.add([took_ms / 1000 for took_ms in samples.batch_ms])
+        metrics.BATCH_COMMANDS.add(samples.batch_commands)
+        metrics.READ_BARRIER_SECONDS.add([took_ms / 1000 for took_ms in samples.barrier_ms])
+        timings = driver.take_timings()
+        metrics.TURN_SECONDS.add(timings.turn_s)
+        metrics.APPLY_SECONDS.add(timings.apply_s)
+        metrics.LOG_FSYNC_SECONDS.add(timings.fsync_s)
+        metrics.LOOP_LAG_SECONDS.add(timings.lag_s)
+        metrics.STATE_FLUSH_SECONDS.add(self._server.node.states.take_flush_seconds())
+        self._large.collect()
+        leader = self._server.replica.leader
+        if leader not in (NOBODY, self._leader):
+            self._leader = leader
+            metrics.LEADER_CHANGES.inc()
+
+    def update(self) -> None:
+        """Set all metrics that need no samples. Call this before the metrics are rendered."""
+        self.collect()
+        server = self._server
+        state = server.replica.status()
+        self._set_raft(state)
+        self._set_replica(state)
+        self._set_storage()
+        self._set_clients(server.totals())
+        peers = server.node.network.status()
+        self._forget_peers(self._peers - peers.keys())
+        self._peers = set(peers)
+        for peer_id, peer in sorted(peers.items()):
+            self._set_peer(str(peer_id), peer)
+        for progress in state.raft.peers:
+            if progress.round_trip_ms < inf:
+                metrics.PEER_ROUND_TRIP_SECONDS.labels(str(progress.id)).set(progress.round_trip_ms / 1000)
+
+    def _set_raft(self, state: ReplicaStatus) -> None:
+        raft = state.raft
+        metrics.HAS_LEADER.set(raft.leader != NOBODY)
+        metrics.IS_LEADER.set(raft.role is Role.LEADER)
+        configuration = raft.configuration
+        member = configuration.member(raft.id) if configuration is not None else None
+        metrics.IS_LEARNER.set(member is not None and not member.voter)
+        metrics.MEMBERS.set(len(configuration.members) if configuration is not None else 0)
+        metrics.VOTERS.set(len(configuration.voters()) if configuration is not None else 0)
+        metrics.MEMBERSHIP_CHANGING.set(configuration is not None and not configuration.settled)
+        metrics.TERM.set(raft.term)
+        metrics.COMMIT_INDEX.set(raft.commit_index)
+        metrics.APPLIED_INDEX.set(state.applied_index)
+        metrics.LAST_INDEX.set(raft.last_index)
+        metrics.LOG_ENTRIES.set(raft.last_index + 1 - raft.first_index)
+        metrics.DURABLE_INDEX.set(state.durable.index)
+        metrics.LOG_CLOCK_SKEW_SECONDS.set(state.skew_ms / 1000)
+
+    def _set_replica(self, state: ReplicaStatus) -> None:
+        counters = self._server.replica.counters
+        self._raise(metrics.PROPOSALS_COMMITTED, counters.own_batches)
+        self._raise(metrics.HANDOVERS_BEGUN, state.handovers_begun)
+        self._raise(metrics.HANDOVERS_DONE, state.handovers_done)
+        self._raise(metrics.COMMANDS_READ_STALE, counters.reads_stale)
+        self._raise(metrics.PROPOSALS_REFUSED, state.refused_total)
+        self._raise(metrics.PROPOSALS_LOST, state.lost_total)
+        self._raise(metrics.COMMANDS_WRITE, counters.own_commands)
+        self._raise(metrics.COMMANDS_READ, counters.reads_answered)
+        self._raise(metrics.COMMANDS_LOCAL, self._server.local_commands)
+        self._raise(metrics.READ_ROUNDS, counters.barriers_asked)
+        self._raise(metrics.FORWARDED_BATCHES, counters.forwards_sent)
+        self._raise(metrics.DUPLICATES_SKIPPED, counters.batches_skipped)
+        self._raise(metrics.SNAPSHOTS_INSTALLED, counters.snapshots_installed)
+        self._raise(metrics.REPLIES_LOST, counters.replies_lost)
+        self._raise(metrics.INTERNAL_ERRORS, self._server.slow_log.meter.internal_errors)
+        families = self._families.totals(self._server.usage())
+        metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in families.items()})
+        metrics.PENDING_BATCHES.set(state.outstanding)
+        metrics.IN_FLIGHT_BYTES.set(state.in_flight_bytes)
+
+    def _set_storage(self) -> None:
+        server = self._server
+        self._raise(metrics.LOG_WRITTEN_BYTES, server.node.log_store.status().written_bytes)
+        metrics.STATE_KEYS.set(sum(size.keys for size in server.database_sizes().values()))
+        metrics.UNLOADABLE_ITEMS.set(server.unloadable_items())
+        metrics.LARGE_COLLECTIONS.set(self._large.count)
+        metrics.LARGEST_COLLECTION_ELEMENTS.set(self._large.elements)
+        data_dir = server.node_config.node.data_dir
+        metrics.DISK_BYTES_RAFT.set(size_of(data_dir / "raft"))
+        metrics.DISK_BYTES_STATE.set(size_of(data_dir / "state"))
+        metrics.DISK_FREE_BYTES.set(free_bytes_of(data_dir))
+        states = server.node.states.counters
+        self._raise(metrics.SNAPSHOTS_SENT, states.sent)
+        self._raise(metrics.SNAPSHOTS_RECEIVED, states.received)
+        self._raise(metrics.SNAPSHOTS_FAILED, states.failed)
+        self._raise(metrics.SNAPSHOT_SENT_BYTES, states.sent_bytes)
+        self._raise(metrics.SNAPSHOT_RECEIVED_BYTES, states.received_bytes)
+        metrics.SNAPSHOTS_UNDER_WAY.set(len(server.node.states.sending))
+
+    def _set_clients(self, counters: Counters) -> None:
+        metrics.CONNECTED_CLIENTS.set(self._server.connected_clients)
+        self._raise(metrics.REJECTED_CONNECTIONS, counters.rejected)
+        self._raise(metrics.CLIENT_RECEIVED_BYTES, counters.input_bytes)
+        self._raise(metrics.CLIENT_SENT_BYTES, counters.output_bytes)
+
+    def _forget_peers(self, gone: set[NodeId]) -> None:
+        """Delete the metrics of removed peers. Otherwise they would appear as unreachable forever."""
+        for peer_id in gone:
+            label = str(peer_id)
+            for counter in (metrics.PEER_SENT_BYTES, metrics.PEER_RECEIVED_BYTES, metrics.PEER_DROPPED):
+                self._totals.pop(id(counter.labels(label)), None)
+                counter.remove(label)
+            for gauge in (metrics.PEER_CONNECTED, metrics.PEER_ROUND_TRIP_SECONDS):
+                gauge.labels(label)  # Creates the label if it does not exist; `remove` requires it.
+                gauge.remove(label)
+
+    def _set_peer(self, label: str, peer: PeerStatus) -> None:
+        metrics.PEER_CONNECTED.labels(label).set(peer.connected)
+        self._raise(metrics.PEER_SENT_BYTES.labels(label), peer.bytes_sent)
+        self._raise(metrics.PEER_RECEIVED_BYTES.labels(label), peer.bytes_received)
+        self._raise(metrics.PEER_DROPPED.labels(label), peer.messages_dropped)
+
+    def _raise(self, counter: Counter, total: float) -> None:
+        """Raise a counter to a total that another object counts. This is cheaper than one call for each
+        event."""
+        key = id(counter)  # Safe as a key, because a metric keeps its labelled children alive.
+        counter.inc(total - self._totals.get(key, 0))
+        self._totals[key] = total

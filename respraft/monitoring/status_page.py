@@ -1,0 +1,307 @@
+"""The status page: the whole cluster as one of its nodes sees it, at / of the HTTP port.
+
+`status.html` asks for new figures every second. The node computes them once a second for all browsers.
+
+Addresses and events are only for visitors who may run RAFT.EVENTS. They log in with a user and a password,
+unless the node needs no password. Other visitors see only what /metrics shows them, too.
+"""
+
+import asyncio
+import base64
+import binascii
+import re
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import cache
+from hashlib import sha256
+from importlib.resources import files
+from ipaddress import ip_address
+from typing import Final
+
+import msgspec
+
+from respraft import version as build
+from respraft.engine.definition import Definition
+from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
+from respraft.monitoring.node_reports import Report, Reports, node_of
+from respraft.peer.interface import PeerStatus
+from respraft.raft.message import NodeId
+from respraft.server.clients.auth import Accounts, Gate, host_of
+from respraft.server.commands.table import COMMANDS
+from respraft.server.server import Server
+from respraft.server.stats import metrics
+from respraft.server.stats.diagnosis import SILENT, Verdict, end_of_log, judge
+from respraft.server.stats.status import NodeStatus, readiness
+
+PERIOD_S: Final = 1.0
+"""Time between two reports to the other nodes, and between two points of the history."""
+
+HISTORY_S: Final = 300
+"""How long the page remembers the load."""
+
+REPORTS: Final = b"r"
+EVENTS: Final = b"e"
+"""Topics of the notices."""
+
+_HIDDEN: Final = "its address"
+"""What strangers read in place of an address."""
+
+_COMMAND: Final = b"RAFT.EVENTS"
+
+_PORT: Final = re.compile(r":\d*$")
+
+
+class Row(msgspec.Struct):
+    """A member."""
+
+    id: NodeId
+    address: str
+    state: str
+    works: bool
+    """Whether it serves clients."""
+    behind: int | None
+    """Entries that it has not applied. None: it does not answer."""
+    disk_ms: float | None
+    disk_free_bytes: int | None
+
+
+class Figures(msgspec.Struct):
+    """What the page gets every second."""
+
+    cluster: str
+    version: str
+    node: NodeId
+    """The node that shows the page."""
+    works: bool
+    headline: str
+    findings: list[str]
+    nodes: list[Row]
+    history_s: int
+    """How many seconds the next two lists have at most."""
+    writes: list[int]
+    """Writes that the cluster has executed, for each of the last seconds."""
+    write_ms: list[float | None]
+    """Average time for a write, of the node whose clients waited longest. None: there were no writes."""
+    events: list[ClusterEvent] | None
+    """The newest one at the end. None: the visitor may not see them."""
+
+
+class StatusPage:
+    """Collects the figures of the page."""
+
+    def __init__(
+        self,
+        reports: Reports,
+        events: ClusterEvents,
+        *,
+        status: Callable[[], NodeStatus],
+        peers: Callable[[], Mapping[NodeId, PeerStatus]],
+        ready: Callable[[], tuple[bool, str]],
+        writes: Callable[[], int],
+        admits: Callable[[str, str, str], bool],
+        monotonic_s: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """Begin without a history.
+
+        Args:
+            reports: What the nodes know of each other.
+            events: What the nodes have logged.
+            status: Returns the status of this node.
+            peers: Returns how this node sees its links.
+            ready: Returns whether this node serves clients, and the reason.
+            writes: Returns how many writes this node has applied.
+            admits: Returns whether a visitor may see everything (`Visitors.admits`).
+            monotonic_s: The clock for rates.
+        """
+        self._reports = reports
+        self._events = events
+        self._status = status
+        self._peers = peers
+        self._ready = ready
+        self._writes = writes
+        self._admits = admits
+        self._monotonic_s = monotonic_s
+        self._history: deque[tuple[int, float | None]] = deque(maxlen=HISTORY_S)
+        self._last = monotonic_s(), writes(), *_write_times()
+        self._own_write_ms = 0.0
+        self._made: dict[bool, bytes] = {}  # The reply for strangers (False) and for others (True).
+
+    async def run(self) -> None:
+        """Call `tick` in each period, until the task is cancelled."""
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            self.tick()
+
+    def tick(self) -> None:
+        """Send the status of this node to the other nodes, and note the load since the last call."""
+        then_s, writes_then, count_then, total_then_s = self._last
+        now_s, writes, (count, total_s) = self._monotonic_s(), self._writes(), _write_times()
+        self._last = now_s, writes, count, total_s
+        answered = count - count_then
+        self._own_write_ms = 1000 * (total_s - total_then_s) / answered if answered else 0.0
+        status = self._status()
+        own = self._own(status)
+        self._reports.send(own)
+        self._events.send()
+        slowest_ms = max(report.write_ms for report in [own, *self._nodes(own, status)])
+        rate = (writes - writes_then) / (now_s - then_s)
+        self._history.append((round(rate), round(slowest_ms, 2) or None))
+        self._made.clear()
+
+    def html(self) -> tuple[bytes, str]:
+        """See `http.Page`."""
+        return _page()
+
+    def admits(self, host: str, site: str, authorization: str) -> bool:
+        """See `http.Page`."""
+        return self._admits(host, site, authorization)
+
+    def figures(self, *, everything: bool) -> bytes:
+        """Return the figures as JSON. `everything`: with addresses and events."""
+        if everything not in self._made:
+            self._made[everything] = msgspec.json.encode(self._figures(everything=everything))
+        return self._made[everything]
+
+    def _figures(self, *, everything: bool) -> Figures:
+        status = self._status()
+        nodes = [report.node for report in self._nodes(self._own(status), status)]
+        if not everything:
+            nodes = [replace(node, address=_HIDDEN) for node in nodes]
+        verdict = judge(nodes) if nodes else Verdict(False, [f"This node is not ready: {self._ready()[1]}."])
+        silent = [node.id for node in nodes if node.state == SILENT]
+        if silent and not verdict.works:
+            missing = " or node ".join(map(str, silent))
+            verdict.findings.append(
+                f"This is what node {status.node_id} sees. If node {missing} runs, the network between them "
+                "is broken, and the others may serve clients: look at their pages."
+            )
+        last_index = end_of_log(nodes)
+        return Figures(
+            cluster=status.cluster_id if everything else "",
+            version=build.VERSION,
+            node=status.node_id,
+            works=verdict.works,
+            headline=verdict.headline,
+            findings=verdict.findings,
+            nodes=[
+                Row(
+                    id=node.id,
+                    address=node.address if everything else "",
+                    state=node.summary,
+                    works=node.takes_part,
+                    behind=max(0, last_index - node.applied_index) if node.answers else None,
+                    disk_ms=round(node.fsync_ms, 1) if node.answers else None,
+                    disk_free_bytes=node.disk_free_bytes if node.answers else None,
+                )
+                for node in nodes
+            ],
+            history_s=HISTORY_S,
+            writes=[writes for writes, _ in self._history],
+            write_ms=[write_ms for _, write_ms in self._history],
+            events=self._events.last(status.node_id, [node.id for node in nodes]) if everything else None,
+        )
+
+    def _own(self, status: NodeStatus) -> Report:
+        return Report(node_of(status), self._own_write_ms)
+
+    def _nodes(self, own: Report, status: NodeStatus) -> list[Report]:
+        return self._reports.nodes(own, status.members, self._peers())
+
+
+class Visitors:
+    """Decides who may see addresses and events."""
+
+    def __init__(self, accounts: Accounts, gate: Gate, warn: Callable[[str], None]) -> None:
+        """Use the users and rules of the client port. `warn` logs a sentence, if there are not too many."""
+        self._accounts = accounts
+        self._gate = gate
+        self._warn = warn
+
+    def admits(self, host: str, site: str, authorization: str) -> bool:
+        """Return whether a visitor may run RAFT.EVENTS.
+
+        Args:
+            host: The address of the visitor.
+            site: The host and port that the browser shows as the address of the page.
+            authorization: The HTTP field with user and password, or "".
+        """
+        if self._accounts.is_open and (self._gate.holds(host) or _may_be_foreign(site)):
+            return False
+        user = self._accounts.default
+        if authorization:
+            name, password = _login_of(authorization)
+            named = self._accounts[name or user.name]
+            if named is None or not named.has_password(password):
+                self._warn(f"a visitor of the status page at {host} has sent a wrong password")
+                return False
+            user = named
+        elif not self._accounts.is_open:
+            return False
+        definition = COMMANDS.check([_COMMAND])
+        assert isinstance(definition, Definition)
+        return user.denial(definition, [_COMMAND]) is None
+
+
+def _may_be_foreign(site: str) -> bool:
+    """Return whether a page of the internet may have this address. Its owner can let the name point to this
+    node (DNS rebinding). Then the browser lets the page read what the node sends."""
+    name = host_of(site if _PORT.search(site) else f"{site}:")
+    try:
+        ip_address(name)
+    except ValueError:
+        return "." in name
+    return False
+
+
+def _login_of(authorization: str) -> tuple[bytes, bytes]:
+    """Return the user and the password of HTTP's basic authentication, or two empty texts."""
+    scheme, _, encoded = authorization.partition(" ")
+    if scheme.lower() != "basic":
+        return b"", b""
+    try:
+        name, _, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
+    except (binascii.Error, ValueError):
+        return b"", b""
+    return name, password
+
+
+def page_of(server: Server) -> StatusPage:
+    """Return the page of a node. From now on, the node takes the reports and events of others."""
+    reports = Reports(server.notices.sender(REPORTS), applied_index=lambda: server.replica.applied_index)
+    server.notices.receive(REPORTS, reports)
+    events = ClusterEvents(server.events, server.notices.sender(EVENTS))
+    server.notices.receive(EVENTS, events)
+    return StatusPage(
+        reports,
+        events,
+        status=server.raft_status,
+        peers=server.node.network.status,
+        ready=lambda: readiness(server.replica),
+        writes=lambda: server.replica.counters.commands_applied,
+        admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
+    )
+
+
+@cache
+def _page() -> tuple[bytes, str]:
+    """Return the page, and the policy that lets a browser run only the page's own script and styles."""
+    text = files("respraft.monitoring").joinpath("status.html").read_text(encoding="utf-8")
+
+    def source(tag: str) -> str:
+        [content] = re.findall(f"<{tag}>(.*?)</{tag}>", text, re.DOTALL)
+        return f"'sha256-{base64.b64encode(sha256(content.encode()).digest()).decode()}'"
+
+    policy = (
+        f"default-src 'none'; script-src {source('script')}; style-src {source('style')}; "
+        "connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    )
+    return text.encode(), policy
+
+
+def _write_times() -> tuple[float, float]:
+    """Return how many writes of this node's clients were measured, and their time in seconds."""
+    [metric] = metrics.COMMAND_SECONDS.collect()
+    totals = {sample.name.rpartition("_")[2]: sample.value for sample in metric.samples}
+    return totals["count"], totals["sum"]

@@ -1,0 +1,1 @@
+"""A replica with its disk, its peers and its event loop."""

@@ -1,0 +1,96 @@
+"""Check a configuration for errors and risks, before the node changes anything on disk."""
+
+import errno
+import os
+import socket
+from pathlib import Path
+
+from respraft.config import NO_ADDRESS, Config, ConfigError, is_exposed, parse_address
+from respraft.net.tls import Certificates
+
+
+def check_data_dir(config: Config) -> None:
+    """Raise ConfigError if `node.data_dir` is no directory in which this process can write."""
+    path: Path = config.node.data_dir
+    # Path.exists raises PermissionError for a path behind a directory that this user cannot enter.
+    places = (path.absolute(), *path.absolute().parents)
+    existing = next(each for each in places if os.path.exists(each))  # noqa: PTH110
+    if not existing.is_dir():
+        raise ConfigError(
+            f"node.data_dir is {path}, but {existing} is a file. Set it to a directory; respraft creates it "
+            f"if it does not exist. Nothing was changed"
+        )
+    if not os.access(existing, os.R_OK | os.W_OK | os.X_OK):
+        user = os.geteuid()
+        raise ConfigError(
+            f"node.data_dir is {path}, but user {user} cannot write in {existing}. Give the directory to the "
+            f"user that runs the node: `install -d -m 700 -o {user} {path}`, and `chown -R {user} {path}` if "
+            f"it has data. Nothing was changed"
+        )
+
+
+def check_listeners(config: Config) -> None:
+    """Raise ConfigError if the node cannot listen on one of its addresses."""
+    listeners = (("client", config.client.listen), ("peer", config.peer.listen), ("http", config.http.listen))
+    for section, address in listeners:
+        if address == NO_ADDRESS:
+            continue
+        host, port = parse_address(address)
+        try:
+            family, *_, place = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        except (OSError, UnicodeError) as error:  # UnicodeError: the name is not valid.
+            reason = error.strerror if isinstance(error, OSError) else error
+            raise ConfigError(
+                f"{section}.listen is {address}, but {host} cannot be resolved: {reason}. Correct the name, "
+                f"or write an IP address of this machine. Nothing was changed"
+            ) from error
+        with socket.socket(family, socket.SOCK_STREAM) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            try:
+                trial.bind(place)
+            except OSError as error:
+                text = not_usable(f"{section}.listen", address, error)
+                raise ConfigError(f"{text}. Nothing was changed") from error
+
+
+def not_usable(key: str, address: str, error: OSError) -> str:
+    """Return why a node cannot listen on an address, the key in the configuration, and a remedy."""
+    port = address.rpartition(":")[2]
+    remedy = {
+        errno.EADDRINUSE: f"Another program uses this port: `ss -tlnp sport = :{port}` shows which one",
+        errno.EADDRNOTAVAIL: f"This machine does not have this address: correct {key}",
+        errno.EACCES: "Only root may use ports below 1024: choose another one",
+    }.get(error.errno or 0, str(error))
+    return f"cannot listen on {address} ({key}). {remedy}"
+
+
+def check_certificates(config: Config) -> None:
+    """Raise ConfigError if a file of the section [tls] cannot be used."""
+    if config.tls.certificate_file:
+        Certificates(config.tls)
+
+
+def exposures(config: Config) -> list[str]:
+    """Return warnings about ports that other machines can use without a password."""
+    found = []
+    if is_exposed(config.client.listen) and not config.client.requirepass:
+        others = (
+            "client.trust_network is true, so anybody who can reach this port can read, change and delete "
+            "all data"
+            if config.client.trust_network
+            else "without a password, the node serves only clients on this machine. Set client.requirepass "
+            "to serve others"
+        )
+        found.append(f"client.listen = {config.client.listen}: {others}")
+    if is_exposed(config.peer.listen) and not config.cluster.secret:
+        found.append(
+            f"peer.listen = {config.peer.listen}: peer.trust_network is true, so anybody who can reach this "
+            f"port can read, change and delete all data. Set cluster.secret, or use a firewall that lets "
+            f"only the other nodes reach the port"
+        )
+    if is_exposed(config.http.listen):
+        found.append(
+            f"http.listen = {config.http.listen}: anybody who can reach this port can read metrics, health "
+            "and the state of the cluster"
+        )
+    return found

@@ -1,0 +1,473 @@
+"""Flushes the state, sends snapshots to peers, and installs snapshots that arrive.
+
+               on the thread                     on the event loop
+    flush      write RocksDB's memtables         flushed()
+    send       flush, make a checkpoint          transfer it, wait until the peer has installed it
+    receive    open the snapshot, read its meta  (after the transfer) install_snapshot()
+    installed  close and remove the old state
+
+One thread does all disk work, one step at a time. So the event loop never waits for the disk, and a state is
+never closed during a flush or a checkpoint.
+
+All peers that need a snapshot at the same time get the same one. It is removed after the last transfer.
+
+A failed transfer is logged. It is repeated as soon as the peer shows again that it needs a snapshot. A failed
+flush ends the node, like a failed log write.
+"""
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from respraft.node.interface import States, StatesOwner
+from respraft.peer.network import PeerNetwork
+from respraft.peer.snapshot_network import SnapshotFailed, SnapshotOwner, SnapshotTarget
+from respraft.peer.snapshot_transfer import Offer
+from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
+from respraft.raft.ready import RaftStatus, Role
+from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, META_LEVEL, decode_applied
+from respraft.replica.feature_level import UnsupportedLevel, decode_level
+from respraft.replica.replica import Replica
+from respraft.replica.state_machine import META_PREFIX, Machine
+from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.state_directory import StateDirectories, remove_state
+from respraft.storage.state_files import ArrivingState, StateFiles
+from respraft.storage.state_interface import StateStore
+
+# How long a leader waits until a peer has installed a snapshot that has arrived there.
+#
+# A peer reports to the core that it has installed the snapshot. When the core asks for a later entry, the
+# peer answers where its log ends. These reports can get lost: the message can be dropped, it can name a
+# snapshot that the leader's log no longer reaches back to, it can be from an earlier term, or the peer can
+# crash. The peer gets no log entries while the leader waits, so every wait has a time limit.
+
+
+INSTALL_S: Final = 30.0
+"""How long a peer may take to install a snapshot. Then the leader checks what the peer needs."""
+
+UNSURE_S: Final = 1.0
+"""Shorter limit if the report may never come. After a reconnect, the peer may have restarted and lost the
+snapshot. After an election, it may have reported to the previous leader."""
+
+
+class Installing:
+    """The wait for one peer."""
+
+    def __init__(self, peer: NodeId, index: Index, raft: RaftStatus, links: int, now_s: float) -> None:
+        """Begin to wait.
+
+        Args:
+            peer: The node that has received the snapshot.
+            index: The snapshot holds all entries up to this one.
+            raft: The current status of the core.
+            links: How many times this node has connected to the peer so far.
+            now_s: Monotonic time.
+        """
+        self._peer = peer
+        self._index = index
+        self._course = (raft.term, links)
+        self._hints = self._hinted(raft)
+        # If the peer's log reaches the end of the snapshot already, it may have installed the same snapshot
+        # from another transfer. Then there will be no other report.
+        unsure = any(hint >= index for hint in self._hints)
+        self._end_s = now_s + (UNSURE_S if unsure else INSTALL_S)
+
+    def is_over(self, raft: RaftStatus, links: int, now_s: float) -> bool:
+        """Return whether the wait is over, so that the leader must find out again what the peer needs."""
+        if self._course != (raft.term, links):
+            self._course = (raft.term, links)
+            self._end_s = min(self._end_s, now_s + UNSURE_S)
+        # While the peer gets no entries, only an installed snapshot can change its log.
+        if self._hints != (hints := self._hinted(raft)):
+            return True
+        return not hints or now_s >= self._end_s
+
+    def _hinted(self, raft: RaftStatus) -> list[Index]:
+        """Return where the peer's log ends while the peer still needs the snapshot, else an empty list."""
+        return [
+            each.hint_index
+            for each in raft.peers
+            if each.id == self._peer and each.snapshot and each.match_index < self._index
+        ]
+
+
+RETRY_S: Final = 1.0
+"""Pause after a failed transfer, before the peer can get another snapshot."""
+
+INSTALL_LOOK_S: Final = 0.02
+"""How often the node checks whether a peer has installed its snapshot."""
+
+_log: Final = logging.getLogger("respraft.node")
+
+
+class StateCounters(msgspec.Struct):
+    """Totals since the start of the process, for metrics."""
+
+    sent: int = 0
+    sent_bytes: int = 0
+    received: int = 0  # Complete transfers, whether the snapshot was then installed or not.
+    received_bytes: int = 0
+    failed: int = 0  # Failed transfers from this node, and received snapshots that could not be opened.
+
+
+@dataclass(slots=True)
+class _Snapshot:
+    """A snapshot of the state that is being sent to peers."""
+
+    index: Index  # It holds all entries up to here. The log keeps the entries after it for the peers.
+    taken: "asyncio.Task[tuple[Offer, StateFiles]]"
+    users: int = 0  # Transfers that use it.
+
+
+class StateThread(States, SnapshotOwner):
+    """See the module's docstring. Create it on the event loop."""
+
+    def __init__(
+        self,
+        *,
+        node_id: NodeId,
+        replica: Replica,
+        machine: Machine,
+        store: StateStore,
+        number: int,
+        directories: StateDirectories,
+        open_store: Callable[[int], StateStore],
+        replaced: Callable[[StateStore], None],
+        die: Callable[[], object],
+    ) -> None:
+        """Begin with the node's current state.
+
+        Args:
+            node_id: This node.
+            replica: For its status only. The driver passes on everything that the replica must know.
+            machine: The machine of the replica.
+            store: The current state.
+            number: The number of its directory, as the log has it.
+            directories: Where the states are.
+            open_store: Opens the state with a number. Called on the thread.
+            replaced: Called with the new store when an installed snapshot has replaced the current state. The
+                caller closes the new store in the end.
+            die: Called on the thread while the exception of a failed flush is handled. If it returns, the
+                flush is not reported, so no other flush begins.
+        """
+        self.counters = StateCounters()
+        self.flushed_s = int(time.time())
+        """When the last flush ended, or this process began, in Unix seconds."""
+        self._flush_s: list[float] = []
+        self.network: PeerNetwork[Any] | None = None
+        """Must be set before `start`."""
+        self._node_id = node_id
+        self._replica = replica
+        self._machine = machine
+        self._store = store
+        self._directories = directories
+        self._open_store = open_store
+        self._replaced = replaced
+        self._die = die
+        self._owner: StatesOwner | None = None
+        self._loop = asyncio.get_running_loop()
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="respraft-state")
+        self.number = number
+        """The number of the current state."""
+        self._after_flush: list[Callable[[], None]] = []  # Called after the next flush.
+        self._opened: dict[int, StateStore] = {}  # Received snapshots that are not installed yet, by number.
+        self._sending: dict[NodeId, asyncio.Task[None]] = {}
+        self._shared: _Snapshot | None = None  # For all peers that need one now.
+        self._arrivals: set[asyncio.Task[None]] = set()
+        self._stopped = False
+
+    @property
+    def path(self) -> Path:
+        """The directory of the current state."""
+        return self._directories.path(self.number)
+
+    @property
+    def sending(self) -> tuple[NodeId, ...]:
+        """The peers that are being sent a snapshot."""
+        return tuple(sorted(self._sending))
+
+    @property
+    def installing(self) -> bool:
+        """Whether a snapshot of another node has arrived and is not installed yet."""
+        return bool(self._arrivals or self._opened)
+
+    def take_flush_seconds(self) -> list[float]:
+        """Return the duration of each flush since the last call."""
+        taken, self._flush_s = self._flush_s, []
+        return taken
+
+    def when_flushed(self, done: Callable[[], None]) -> None:
+        """Call `done` after the next flush that begins, when the log was cut."""
+        self._after_flush.append(done)
+
+    def adopt(self, node_id: NodeId) -> None:
+        """Use another id for this node."""
+        self._node_id = node_id
+
+    async def take_snapshot(self) -> tuple[Offer, StateFiles]:
+        """Take a snapshot that holds all entries that this node has applied, or more.
+
+        The caller ends it with `remove_snapshot`. Until then its files take space on the disk.
+
+        Raises:
+            SnapshotFailed, StorageFailed, OSError: There is no snapshot.
+        """
+        status = self._replica.status()
+        if status.state_is_wrong:
+            raise SnapshotFailed("the state of this node is wrong and is being replaced")
+        index = status.applied_index
+        flush = self._machine.begin_flush()
+        if flush is None:
+            raise SnapshotFailed("the state cannot be flushed now")
+        files = StateFiles(await self._on_thread(self._checkpoint, flush, self._store))
+        sizes = await self._on_thread(files.sizes)
+        # Read the term after the snapshot was taken. All entries in the snapshot were committed by then, so
+        # every leader of this term or a newer one has them. That need not be true for an earlier term.
+        term = self._replica.status().raft.term
+        return Offer(self._node_id, secrets.randbits(63), term, index, sizes), files
+
+    def remove_snapshot(self, files: StateFiles) -> None:
+        """Remove the files of a snapshot, on the thread."""
+        with contextlib.suppress(RuntimeError):  # The node has stopped. The next start removes them.
+            self._thread.submit(_remove, files.path)
+
+    async def close(self) -> None:
+        """Cancel the transfers and wait for the thread. Call it after `stop`."""
+        tasks = [*self._sending.values(), *self._arrivals]
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+        for store in self._opened.values():  # The next start removes their directories.
+            self._thread.submit(store.close)
+        await self._loop.run_in_executor(None, self._thread.shutdown)
+
+    # -- driver.States -------------------------------------------------------------------------------
+
+    def start(self, owner: StatesOwner) -> None:
+        self._owner = owner
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def flush(self, flush: Callable[[], None]) -> None:
+        after, self._after_flush = self._after_flush, []
+        self._thread.submit(self._flush, flush, after)
+
+    def send(self, peer: NodeId) -> None:
+        if peer not in self._sending:  # Otherwise the end of the transfer shows whether the peer needs more.
+            task = self._loop.create_task(self._send(peer))
+            self._sending[peer] = task
+            task.add_done_callback(lambda _: self._sending.pop(peer, None))
+
+    def installed(self, install: InstallSnapshot) -> None:
+        before, path = self._store, self.path
+        self.number, self._store = install.state_number, self._opened.pop(install.state_number)
+        self._replaced(self._store)
+        self._thread.submit(_close_and_remove, before, path)
+        for number in sorted(self._opened):
+            if number < install.state_number:  # A newer snapshot was installed instead.
+                store = self._opened.pop(number)
+                self._thread.submit(_close_and_remove, store, self._directories.path(number))
+
+    # -- peer.SnapshotOwner --------------------------------------------------------------------------
+
+    def snapshot_unwanted(self, peer: NodeId, offer: Offer) -> str | None:
+        status = self._replica.status()
+        raft = status.raft
+        if self._stopped:
+            return f"node {self._node_id} is stopping"
+        if raft.role is Role.LEADER:
+            return f"node {self._node_id} leads in term {raft.term}"
+        if status.state_is_wrong:
+            enough = offer.index >= status.applied_index
+            return None if enough else f"node {self._node_id} needs all entries up to {status.applied_index}"
+        if offer.index <= raft.commit_index:
+            return f"node {self._node_id} already has all entries up to {raft.commit_index}"
+        return None
+
+    def snapshot_target(self, offer: Offer) -> SnapshotTarget:
+        return _Target(ArrivingState(self._directories, offer.files))
+
+    def snapshot_arrived(self, peer: NodeId, offer: Offer, target: SnapshotTarget) -> None:
+        assert isinstance(target, _Target), "`snapshot_target` has created it"
+        self.counters.received += 1
+        self.counters.received_bytes += offer.size
+        task = self._loop.create_task(self._install(peer, offer, target.state))
+        self._arrivals.add(task)
+        task.add_done_callback(self._arrivals.discard)
+
+    # -- On the loop ---------------------------------------------------------------------------------
+
+    async def _send(self, peer: NodeId) -> None:
+        """Send a snapshot to a peer, and wait until the peer has installed it."""
+        owner, network = self._owner, self.network
+        assert owner is not None and network is not None, "`start` comes first"
+        begin_s = time.monotonic()
+        snapshot = self._snapshot_to_send()
+        snapshot.users += 1
+        owner.snapshot_begun(peer, snapshot.index)
+        try:
+            offer, files = await asyncio.shield(snapshot.taken)
+            _log.info(
+                "sending node %d a snapshot of %d bytes, because it needs log entries that this node has "
+                "deleted, or because its data is wrong",
+                peer,
+                offer.size,
+            )
+            await network.send_snapshot(peer, offer, files.read)
+            self.counters.sent += 1
+            self.counters.sent_bytes += offer.size
+            _log.info("node %d has received the snapshot in %.1f s", peer, time.monotonic() - begin_s)
+            await self._until_installed(peer, snapshot.index)
+        except (SnapshotFailed, StorageFailed, OSError) as error:
+            self.counters.failed += 1
+            _log.error("sending a snapshot to node %d failed and will be tried again: %s", peer, error)
+            await asyncio.sleep(RETRY_S)
+        finally:
+            self._release(snapshot)
+        self._sending.pop(peer, None)  # Before `snapshot_ended`, which may lead to the next `send`.
+        if not self._stopped:
+            owner.snapshot_ended(peer)
+
+    def _snapshot_to_send(self) -> "_Snapshot":
+        """Return the snapshot that is being sent to other peers, if the log still reaches back to it.
+        Otherwise take a new one."""
+        status, snapshot = self._replica.status(), self._shared
+        if snapshot is None or snapshot.index + 1 < status.raft.first_index:
+            index = status.applied_index
+            snapshot = self._shared = _Snapshot(index, self._loop.create_task(self.take_snapshot()))
+        return snapshot
+
+    def _release(self, snapshot: "_Snapshot") -> None:
+        """End one use of a snapshot. The last one removes its files."""
+        snapshot.users -= 1
+        if snapshot.users:
+            return
+        if self._shared is snapshot:
+            self._shared = None
+        taken = snapshot.taken
+        if taken.done() and not taken.cancelled() and taken.exception() is None:
+            self.remove_snapshot(taken.result()[1])
+        taken.cancel()
+
+    async def _until_installed(self, peer: NodeId, index: Index) -> None:
+        """Wait until the peer has installed the snapshot, or until it may never do so (`snapshots.py`)."""
+        network = self.network
+        assert network is not None, "the transfer has used it"
+        raft, links = self._replica.status().raft, network.links_to(peer)
+        installing = Installing(peer, index, raft, links, time.monotonic())
+        over = False
+        while not over:
+            await asyncio.sleep(INSTALL_LOOK_S)
+            over = installing.is_over(self._replica.status().raft, network.links_to(peer), time.monotonic())
+
+    async def _install(self, peer: NodeId, offer: Offer, arrived: ArrivingState) -> None:
+        """Open a snapshot that has arrived, and pass it to the replica."""
+        owner = self._owner
+        assert owner is not None, "`start` comes first"
+        try:
+            store, install = await self._on_thread(self._open, arrived.number, offer.term)
+        except (StorageFailed, StartRefused, UnsupportedLevel, OSError, ValueError) as error:
+            self.counters.failed += 1
+            _log.error("rejected the snapshot from node %d: %s", peer, error)
+            self._thread.submit(_remove, arrived.path)
+            return
+        self._opened[arrived.number] = store
+        if self._stopped or not owner.install_snapshot(install):
+            _log.info(
+                "the snapshot from node %d is not needed any more: it ends at entry %d",
+                peer,
+                install.point.index,
+            )
+            del self._opened[arrived.number]
+            self._thread.submit(_close_and_remove, store, arrived.path)
+
+    async def _on_thread(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        return await self._loop.run_in_executor(self._thread, function, *arguments)
+
+    def _flushed(self, took_s: float, after: list[Callable[[], None]]) -> None:
+        self._flush_s.append(took_s)
+        self.flushed_s = int(time.time())
+        if not self._stopped and self._owner is not None:
+            self._owner.flushed()
+        for done in after:
+            done()
+
+    # -- On the thread -------------------------------------------------------------------------------
+
+    def _flush(self, flush: Callable[[], None], after: list[Callable[[], None]]) -> None:
+        begin_s = time.monotonic()
+        try:
+            flush()
+        except Exception:
+            self._die()
+            return
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            self._loop.call_soon_threadsafe(self._flushed, time.monotonic() - begin_s, after)
+
+    def _checkpoint(self, flush: Callable[[], None], store: StateStore) -> Path:
+        """Make a checkpoint. Raises OSError, and StorageFailed if `die` returns."""
+        path = self._directories.new_checkpoint()
+        try:
+            flush()  # Before the checkpoint, which would flush with the interpreter locked.
+            store.checkpoint(path)
+        except StorageFailed:
+            self._die()
+            raise
+        return path
+
+    def _open(self, number: int, term: Term) -> tuple[StateStore, InstallSnapshot]:
+        """Open a snapshot that has arrived. Index and members come from the snapshot, not from the offer."""
+        store = self._open_store(number)
+        try:
+            decode_level(store.get(META_PREFIX + META_LEVEL))
+            point = SnapshotPoint(*decode_applied(store.get(META_PREFIX + META_APPLIED)))
+            configuration = store.get(META_PREFIX + META_CONFIGURATION)
+            if not point.index or configuration is None:
+                raise ValueError("it was never part of a cluster")
+        except BaseException:
+            store.close()
+            raise
+        return store, InstallSnapshot(term, point, configuration, number, store)
+
+
+class _Target(SnapshotTarget):
+    """Passes the network's calls on to an `ArrivingState`."""
+
+    def __init__(self, state: ArrivingState) -> None:
+        self.state = state
+
+    def write(self, name: str, offset: int, data: bytes, last: bool) -> None:
+        self.state.write(name, offset, data, last)
+
+    def seal(self) -> None:
+        self.state.seal()
+
+    def discard(self) -> None:
+        self.state.discard()
+
+
+def _close_and_remove(store: StateStore, path: Path) -> None:
+    """Close a state that is not needed any more, and remove its directory."""
+    try:
+        store.close()
+    except StorageFailed as error:
+        _log.warning("closing the replaced state in %s failed: %s", path, error)
+    _remove(path)
+
+
+def _remove(path: Path) -> None:
+    try:
+        remove_state(path)
+    except OSError as error:
+        _log.warning("removing %s failed, the next start of the node tries again: %s", path, error)

@@ -1,0 +1,87 @@
+"""The feature level of the cluster: the highest level that all its members support.
+
+Each release that adds commands or formats has a higher level than the previous release. A node cannot apply a
+command that its release does not know: it would reply with an error while other nodes change their state. So
+a command or a format with a higher level than the cluster's is refused before it enters the log
+(`Replica.allows`).
+
+The state contains the level. While all members are connected to the leader and support a higher level, the
+leader raises it with a log entry (`payload.py`). Before that entry, every node can go back to the previous
+release. After it, the other members refuse a node whose release does not support the level. If such a node
+finds the level in its log, its state or a snapshot, it stops.
+"""
+
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+from respraft.raft.message import NodeId, Term
+from respraft.raft.node import RaftNode
+from respraft.replica.payload import level_payload
+
+FEATURE_LEVEL: Final = 3
+"""The level that this release supports. Release 0.1.0 has level 1, and 0.2.0 has level 2. Increase it in a
+release that adds a command with a higher `level`, or writes something to the log, the state or its peers that
+the previous release does not know. Increase it also in a release that writes other rows for the same data,
+because nodes compare their rows (`server/cluster/consistency_check.py`)."""
+
+
+class UnsupportedLevel(Exception):
+    """The cluster uses features that this release does not know. The node must not apply anything."""
+
+
+class Peer(Protocol):
+    """What this module needs to know about a peer (`formation.PeerIdentity`)."""
+
+    @property
+    def level(self) -> int: ...
+
+
+def decode_level(value: bytes | None, level_max: int = FEATURE_LEVEL) -> int:
+    """Return the level from a state.
+
+    Args:
+        value: As the state has it; None: the level was never raised.
+        level_max: The level that this node supports.
+
+    Raises:
+        UnsupportedLevel: The level is higher than `level_max`.
+    """
+    level = int(value) if value else 1
+    check_level(level, level_max)
+    return level
+
+
+def check_level(level: int, level_max: int) -> None:
+    """Raise UnsupportedLevel if a node that supports `level_max` cannot work at `level`."""
+    if level > level_max:
+        raise UnsupportedLevel(
+            f"the cluster uses feature level {level}, but this release supports levels up to {level_max}. "
+            "Start this node with a newer release"
+        )
+
+
+class LevelRaiser:
+    """The leader's part: finds out which level all members support, and raises the level of the cluster."""
+
+    def __init__(self, core: RaftNode, level_max: int) -> None:
+        """Create it for a node that supports `level_max`."""
+        self._core = core
+        self._level_max = level_max
+        self._proposed: tuple[Term, int] = (0, 0)  # The last entry, which may not be applied yet.
+
+    def tick(self, level: int, peers: Mapping[NodeId, Peer]) -> None:
+        """Append an entry if the level can rise.
+
+        Args:
+            level: The current level of the cluster.
+            peers: All nodes to which this node is connected.
+        """
+        core, configuration = self._core, self._core.configuration
+        if self._level_max <= level or configuration is None or not core.takes_proposals:
+            return
+        # Removed members still get the log for a while. They would stop at a level that they do not support.
+        receivers = {*configuration.peers_of(core.node_id), *core.peers}
+        common = min([self._level_max, *(peers[each].level if each in peers else 0 for each in receivers)])
+        if common > level and self._proposed != (core.term, common):
+            self._proposed = (core.term, common)
+            core.propose(level_payload(common))

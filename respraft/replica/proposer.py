@@ -1,0 +1,435 @@
+"""Bring the commands of this node's clients into the log.
+
+Commands are collected in batches. A batch goes through these states:
+
+    open ──> waiting ──(a leader and a session: numbered)──> outstanding ──(applied)──> answered
+                │                                                │
+                └─ park_ms: CLUSTERDOWN,                         └─ request_timeout_ms: TIMEOUT,
+                   never executed                                   and empty from then on
+
+* A batch gets its sequence when it is sent to a leader. If it is refused before that, it was not executed.
+* A numbered batch stays outstanding until it is applied, because a session has no gaps. If that takes too
+  long, the clients are told that the outcome is unknown. The batch is then sent again without commands.
+* While `OUTSTANDING_MAX` batches are outstanding, new commands wait in the open batch. So under load, batches
+  grow instead of becoming more (group commit, `group_commit.py`). A full batch does not wait.
+* All outstanding batches are sent again to a new leader, when the link to the leader comes back, and when a
+  batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
+  an election timeout, it is asked.
+
+The leader may be this node. `Forwarding` knows where the payloads go.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from respraft.config import ClientConfig, RaftConfig
+from respraft.raft.message import NOBODY, Index, NodeId, Term
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.batch import Batch
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.group_commit import Gathering
+from respraft.replica.payload import open_payload
+from respraft.replica.session import Session
+
+OUTSTANDING_MAX: Final = 1
+"""Outstanding batches at a time, unless batches are full. Each batch costs more than its commands. With two,
+50 clients needed 20 % more processor time per command on all nodes together. More would not make a client
+faster, because it waits for one batch at a time."""
+
+PARKED_SLICE_MS: Final = 50.0
+"""While there is no leader, a new batch begins after this time. So commands are refused when `park_ms` is
+over, and not much later."""
+
+Deliver = Callable[[int, list[bytes]], None]
+"""Sends payloads of a session to the leader, in order. Session 0: a session is being opened."""
+
+
+class Origin:
+    """See the module's docstring."""
+
+    def __init__(
+        self, node_id: NodeId, nonce: int, *, client: ClientConfig, raft: RaftConfig, deliver: Deliver
+    ) -> None:
+        """Begin without a session.
+
+        Args:
+            node_id: This node.
+            nonce: Identifies this process of the node; never 0.
+            client: Timeouts, and limits on what is in flight.
+            raft: Limits on a batch, and the election timeout.
+            deliver: Sends payloads to the leader.
+        """
+        self.refused_total = 0  # Batches that were refused before they were sent to a leader.
+        self.lost_total = 0  # Batches whose outcome is unknown to their clients.
+        self._node_id = node_id
+        self._nonce = nonce
+        self._client = client
+        self._raft = raft
+        self._deliver = deliver
+        self._session: Index = 0
+        self._target: tuple[NodeId, Term] = (NOBODY, 0)  # The leader that gets the batches.
+        self._open = Batch(0.0)
+        self._waiting: deque[Batch] = deque()
+        self._outstanding: deque[Batch] = deque()
+        self._applied = 0  # The last sequence of the session that was applied.
+        self._sent = 0  # The last sequence that was sent to the current target.
+        self._moved_ms = 0.0  # When something was last sent or applied.
+        self._resent_after = -1  # `_applied` when batches were last sent again because one was skipped.
+        self._gap_at = 0  # The sequence from which batches were last sent again because of a refusal.
+        self._gathering = Gathering()
+        self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
+        self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
+        self._bytes = 0  # Of open, waiting and outstanding batches.
+
+    @property
+    def session(self) -> Index:
+        """This node's session number; 0 until its OPEN has been applied."""
+        return self._session
+
+    @property
+    def outstanding(self) -> int:
+        """Return how many batches were sent to a leader and are not applied yet."""
+        return len(self._outstanding)
+
+    @property
+    def in_flight_bytes(self) -> int:
+        """Return the request bytes of all commands that wait for their replies."""
+        return self._bytes
+
+    @property
+    def gathers(self) -> bool:
+        """Return whether commands wait in the open batch and cannot leave yet.
+
+        They wait for an outstanding batch, or for more commands. Another command for this batch needs no
+        turn."""
+        gathered = len(self._open.groups)
+        if not gathered or self._waiting:
+            return False
+        return len(self._outstanding) >= OUTSTANDING_MAX or self._gathering.lacks(gathered)
+
+    @property
+    def can_go(self) -> bool:
+        """Return whether the open batch has commands and can leave in the next turn, if there is a leader."""
+        gathered = len(self._open.groups)
+        return gathered > 0 and not self.gathers
+
+    @property
+    def congested(self) -> bool:
+        """Return whether so much is in flight that client sockets should not be read."""
+        return self._bytes > self._client.in_flight_bytes_max
+
+    def submit(self, group: CommandGroup, now_ms: float) -> Refusal | None:
+        """Add a client's group to the open batch.
+
+        Args:
+            group: The client has no other group in flight. If the group has no writes, its reads need a log
+                entry.
+            now_ms: Monotonic.
+
+        Returns:
+            None, or a refusal: the group was not and will not be executed.
+        """
+        size = group.request_bytes
+        if self._bytes + size > self._client.in_flight_bytes_hard_max and self._bytes:
+            return Refusal.BUSY
+        self._add(group, now_ms)
+        return None
+
+    def submit_rest(self, rest: list[CommandGroup], begun: list[CommandGroup], now_ms: float) -> None:
+        """Put groups into a batch again, because the log entry of theirs has ended early.
+
+        Args:
+            rest: These groups come before all others, so nobody waits for ever.
+            begun: This one comes last, so a client with much work does not keep others waiting.
+            now_ms: Monotonic.
+        """
+        newcomers, self._open = self._open, Batch(now_ms)
+        self._bytes -= newcomers.bytes_total
+        for group in (*rest, *newcomers.groups, *begun):
+            self._add(group, now_ms)
+        self.holding = self._gathering.lacks(len(self._open.groups))
+
+    def _add(self, group: CommandGroup, now_ms: float) -> None:
+        size = group.request_bytes
+        batch = self._open
+        if not batch.groups:
+            batch.created_ms = now_ms
+        elif (
+            batch.writes_total + len(group.writes) > self._raft.batch_commands_max
+            or batch.bytes_total + size > self._raft.batch_bytes_max
+        ):
+            self._waiting.append(batch)
+            batch = self._open = Batch(now_ms)
+        batch.add(group)
+        self._bytes += size
+
+    def withdraw(self, client: Client) -> bool:
+        """Remove the group of `client` if its batch has no sequence yet. The client then gets no answer.
+
+        Returns:
+            Whether it was removed. If not, it may be executed.
+        """
+        for batch in (self._open, *self._waiting):
+            group = batch.withdraw(client)
+            if group is not None:
+                self._bytes -= group.request_bytes
+                if not batch.groups and batch is not self._open:
+                    self._waiting.remove(batch)
+                return True
+        return False
+
+    def flush(self, leader: NodeId, term: Term, now_ms: float) -> None:
+        """Send batches to `leader` if they can leave. Call this once per turn."""
+        self.holding = False
+        if leader == NOBODY:
+            self._park(now_ms)
+            return
+        if (leader, term) != self._target:
+            self._target = (leader, term)
+            self._sent = self._applied
+            self._gap_at = 0
+            self._moved_ms = 0.0  # So that `_open_session` asks the new leader at once.
+        if not self._session:
+            self._open_session(now_ms)
+            return
+        payloads = [self._payload(batch) for batch in self._unsent()]
+        for batch in self._number(now_ms):
+            payloads.append(self._payload(batch))
+        if payloads:
+            self._sent = self._applied + len(self._outstanding)
+            self._moved_ms = now_ms
+            for portion in self._portions(payloads):
+                self._deliver(self._session, portion)
+
+    def link_restored(self, peer: NodeId) -> None:
+        """Send all outstanding batches again if the link to the leader has come back."""
+        if peer == self._target[0]:
+            self._sent = self._applied
+            self._moved_ms = 0.0
+
+    def refused(
+        self,
+        sender: NodeId,
+        term: Term,
+        session: Index,
+        offered: int,
+        expected: int,
+        *,
+        unreadable: bool = False,
+    ) -> None:
+        """Handle a refusal: send batches again from `expected` on, in the next `flush`.
+
+        These refusals are ignored:
+
+        * A refusal of an earlier leader.
+        * `offered` is before `expected`: the leader got a batch twice. The batches after it are on their way
+          or in the log. If they were sent again, the leader would refuse them again, without end.
+        * `expected` is the same as in the last refusal: after a lost message, each later message is refused.
+        * `expected` is 0: the target does not lead, or the log will show that this node's session was
+          replaced.
+
+        `unreadable` means that the leader will never append the expected batch. The clients are told with the
+        next `tick` that the outcome is unknown, because an earlier leader may have appended the batch. An
+        empty batch gets its sequence."""
+        if (sender, term) != self._target or session != self._session or not expected:
+            return
+        if unreadable:
+            place = expected - self._applied - 1
+            if 0 <= place < len(self._outstanding) and self._outstanding[place].groups:
+                self._given_up += self._refuse(self._outstanding[place], Refusal.OUTCOME_UNKNOWN)
+        elif offered and (offered < expected or expected == self._gap_at):
+            return
+        self._gap_at = expected
+        # The refusal may be older than what was applied since.
+        self._sent = max(self._applied, min(expected - 1, self._applied + len(self._outstanding)))
+
+    def opened(self, number: Index, nonce: int) -> None:
+        """Begin with the session that was opened for this node.
+
+        If the nonce is not that of this process, a late OPEN of an earlier process was applied, and this
+        process has to open a session again. Outstanding batches of the old session can never be applied. They
+        get new sequences in the new session."""
+        self._session = number if nonce == self._nonce else 0
+        self._applied = self._sent = self._gap_at = 0
+        self._resent_after = -1
+        self._moved_ms = 0.0
+        while self._outstanding:
+            batch = self._outstanding.pop()
+            batch.sequence = 0
+            if batch.groups:  # Otherwise its clients have been refused.
+                self._waiting.appendleft(batch)
+
+    def applied(self, sequence: int, now_ms: float) -> Batch:
+        """Return the outstanding batch with this sequence, which is being applied."""
+        batch = self._outstanding.popleft()
+        assert batch.sequence == sequence, "batches of a session apply in the order of their sequences"
+        self._applied = sequence
+        self._sent = max(self._sent, sequence)
+        self._moved_ms = now_ms
+        self._bytes -= batch.bytes_total
+        gathered = len(self._open.groups)
+        self._gathering.answered(len(batch.groups), gathered, now_ms)
+        self.holding = gathered > 0 and self._gathering.lacks(gathered)
+        return batch
+
+    def installed(self, session: Session | None, now_ms: float) -> tuple[list[Answer], list[CommandGroup]]:
+        """Continue after a snapshot was installed. It may contain batches of this node.
+
+        The snapshot has this node's session. Batches up to its sequence were applied, and their replies are
+        lost. Later batches were not applied, and are sent again. If the session was replaced, it is unknown
+        which batches were applied, so none is sent again.
+
+        Args:
+            session: This node's session in the snapshot.
+            now_ms: Monotonic.
+
+        Returns:
+            Answers, and the groups without writes, which can be read again.
+        """
+        same = session is not None and session.nonce == self._nonce
+        if same and session is not None and session.number == self._session:
+            return self._jump_to(session.sequence, now_ms)
+        answers = self.refuse_outstanding(Refusal.OUTCOME_UNKNOWN)
+        self._outstanding.clear()
+        self._session = session.number if same and session is not None else 0
+        self._applied = self._sent = session.sequence if same and session is not None else 0
+        self._gap_at, self._resent_after, self._moved_ms = 0, -1, 0.0
+        return answers, []
+
+    def _jump_to(self, sequence: int, now_ms: float) -> tuple[list[Answer], list[CommandGroup]]:
+        assert sequence >= self._applied, "a snapshot is newer than the state that it replaces"
+        answers: list[Answer] = []
+        repeatable: list[CommandGroup] = []
+        while self._outstanding and self._outstanding[0].sequence <= sequence:
+            batch = self._outstanding.popleft()
+            self._bytes -= batch.bytes_total
+            lost, again = batch.lose_replies()
+            answers += lost
+            repeatable += again
+        self._applied = self._sent = sequence  # Later batches are sent again.
+        self._gap_at, self._moved_ms = 0, now_ms
+        return answers, repeatable
+
+    def skipped(self) -> None:
+        """Send all outstanding batches again, because one was skipped.
+
+        This happens only once until a batch is applied.
+        """
+        if self._resent_after != self._applied:
+            self._resent_after = self._applied
+            self._sent = self._applied
+
+    def tick(self, leader: NodeId, term: Term, now_ms: float) -> list[Answer]:
+        """Refuse batches that have waited too long.
+
+        If nothing was applied or sent for an election timeout, ask the leader which sequence it expects.
+
+        A new leader is not asked, because the next `flush` sends it everything.
+        """
+        if (
+            self._session
+            and leader != NOBODY
+            and self._target == (leader, term)
+            and self._sent > self._applied
+            and now_ms - self._moved_ms >= self._raft.election_timeout_ms
+        ):
+            self._moved_ms = now_ms
+            self._gap_at = 0
+            self._deliver(self._session, [])
+        given_up, self._given_up = self._given_up, []
+        return [*given_up, *self._give_up_outstanding(now_ms), *self._give_up_waiting(now_ms)]
+
+    def adopt(self, node_id: NodeId) -> None:
+        """Take the id that the cluster has given to this node."""
+        assert not self._session, "a node with a session has an id"
+        self._node_id = node_id
+
+    def refuse_outstanding(self, reason: Refusal) -> list[Answer]:
+        """Refuse the clients of all outstanding batches. The batches stay, without commands."""
+        return [
+            answer for batch in self._outstanding if batch.groups for answer in self._refuse(batch, reason)
+        ]
+
+    def refuse_waiting(self, reason: Refusal) -> list[Answer]:
+        """Refuse the clients of all batches that have no sequence yet. Nothing of them was executed."""
+        answers: list[Answer] = []
+        self._close_open(0.0)
+        while self._waiting:
+            answers += self._refuse(self._waiting.popleft(), reason)
+        return answers
+
+    def _park(self, now_ms: float) -> None:
+        self._target = (NOBODY, 0)
+        if self._open.groups and now_ms - self._open.created_ms >= PARKED_SLICE_MS:
+            self._close_open(now_ms)
+
+    def _close_open(self, now_ms: float) -> None:
+        if self._open.groups:
+            self._waiting.append(self._open)
+            self._open = Batch(now_ms)
+
+    def _open_session(self, now_ms: float) -> None:
+        if now_ms - self._moved_ms >= self._raft.election_timeout_ms or not self._moved_ms:
+            self._moved_ms = now_ms
+            self._deliver(0, [open_payload(self._node_id, self._nonce)])
+
+    def _payload(self, batch: Batch) -> bytes:
+        return batch.payload(self._session, self._raft.pack_bytes_min)
+
+    def _unsent(self) -> Iterator[Batch]:
+        first = self._sent - self._applied
+        return (self._outstanding[place] for place in range(first, len(self._outstanding)))
+
+    def _portions(self, payloads: list[bytes]) -> Iterator[list[bytes]]:
+        """Divide payloads into messages of about one full batch. Links limit the size of a message."""
+        portion: list[bytes] = []
+        size = 0
+        for payload in payloads:
+            if portion and size + len(payload) > self._raft.batch_bytes_max:
+                yield portion
+                portion, size = [], 0
+            portion.append(payload)
+            size += len(payload)
+        yield portion
+
+    def _number(self, now_ms: float) -> Iterator[Batch]:
+        """Yield the batches that can leave now, with their sequences. A full batch can always leave."""
+        while self._waiting or (self._open.groups and len(self._outstanding) < OUTSTANDING_MAX):
+            if not self._waiting:
+                if self._gathering.holds(len(self._open.groups), now_ms):
+                    self.holding = True
+                    return
+                self._close_open(now_ms)
+            batch = self._waiting.popleft()
+            self._outstanding.append(batch)
+            batch.sequence = self._applied + len(self._outstanding)
+            batch.handed_ms = now_ms
+            yield batch
+
+    def _give_up_outstanding(self, now_ms: float) -> Iterator[Answer]:
+        limit = now_ms - self._client.request_timeout_ms
+        for batch in self._outstanding:
+            if batch.handed_ms > limit:
+                return
+            if batch.groups:
+                yield from self._refuse(batch, Refusal.OUTCOME_UNKNOWN)
+
+    def _give_up_waiting(self, now_ms: float) -> Iterator[Answer]:
+        """Refuse batches without a sequence after `park_ms`, or `request_timeout_ms` if there is a leader."""
+        client = self._client
+        patience = client.park_ms if self._target[0] == NOBODY else client.request_timeout_ms
+        limit = now_ms - patience
+        if self._open.groups and self._open.created_ms <= limit:
+            self._close_open(now_ms)
+        while self._waiting and self._waiting[0].created_ms <= limit:
+            yield from self._refuse(self._waiting.popleft(), Refusal.NO_LEADER)
+
+    def _refuse(self, batch: Batch, reason: Refusal) -> list[Answer]:
+        if batch.sequence:
+            self.lost_total += 1
+        else:
+            self.refused_total += 1
+        self._bytes -= batch.bytes_total
+        batch.bytes_total = 0
+        return batch.refuse(reason)

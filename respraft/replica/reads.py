@@ -1,0 +1,209 @@
+"""Answer the reads of this node's clients from the local state.
+
+Reads wait for a barrier first (`read_barrier.py`). Then all reads that can run are given to the machine in
+one call per turn. The machine stops when they are too much work for one turn, and the rest runs in the next
+turn.
+
+The time of a read is the log's time, which this node advances with its own clock (`raft/clock.py`). So TTL
+says the same on all nodes. If a key has expired by that time, but no applied entry is as late, then reads of
+this key need a log entry (`Origin`). Otherwise one node could say that the key is gone while another still
+returns it."""
+
+import math
+from collections.abc import Callable, Sequence
+from typing import cast
+
+from respraft.raft.message import Index, NodeId, ReadIndexRequest, ReadIndexResponse
+from respraft.raft.node import RaftNode
+from respraft.raft.ready import Role
+from respraft.replica.answer import Answer, Refusal, refuse
+from respraft.replica.applier import Applier
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.state_machine import Machine, Reply
+from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
+
+
+class Reading:
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        *,
+        start_counter: int,
+        barrier: ReadBarrier,
+        core: RaftNode,
+        machine: Machine,
+        applier: Applier,
+        at_entry: Callable[[CommandGroup], Refusal | None],
+        send: Callable[[NodeId, ReplicaMessage], None],
+        counters: ReplicaCounters,
+        samples: Samples,
+    ) -> None:
+        """Begin without reads.
+
+        Args:
+            start_counter: Of this process. Answers to an earlier process are ignored.
+            barrier: Has the reads until they can run.
+            core: Knows the leader, and confirms barriers if this node leads.
+            machine: Has the state.
+            applier: Knows the last applied entry.
+            at_entry: Accepts a group that needs a log entry, or refuses it.
+            send: Sends a message to another node.
+            counters: Increased here.
+            samples: Gets the duration of barriers.
+        """
+        self.again = False  # There are reads for the next turn.
+        self._start_counter = start_counter
+        self._barrier = barrier
+        self._core = core
+        self._machine = machine
+        self._applier = applier
+        self._at_entry = at_entry
+        self._send = send
+        self._counters = counters
+        self._samples = samples
+        self._stale: list[CommandGroup] = []  # Run at the end of this turn.
+        self._left: list[CommandGroup] = []  # Were too much work for the last turn.
+        self._oldest_first = True  # In the next turn.
+        self._leads = False  # In the last turn.
+        self._led_ms = -math.inf  # The last turn in which this node led, or stopped leading.
+
+    def follows_since(self, since_ms: float) -> bool:
+        """Tell whether this node has not led since a monotonic time.
+
+        A node that was paused while it led learns late that it has lost leadership, and accepts connections
+        late. So the answer is False until the node has passed a barrier of its successor.
+        """
+        return not self._leads and min(since_ms, self._barrier.fresh_ms) > self._led_ms
+
+    def ask(self, now_ms: float) -> None:
+        """Request a barrier if reads need one. Call this once per turn, before `answer`."""
+        core = self._core
+        leads = core.role is Role.LEADER
+        if leads or self._leads:
+            self._leads, self._led_ms = leads, now_ms
+        self._stale = self._barrier.take_stale(now_ms)
+        number = self._barrier.ask(core.leader, core.term, now_ms)
+        if number is None:
+            return
+        self._counters.barriers_asked += 1
+        if leads:
+            core.read_index(number)
+        else:
+            token = (self._start_counter, number)
+            self._send(core.leader, ReadIndexRequest(core.node_id, core.term, token))
+
+    def on_response(self, response: ReadIndexResponse, now_ms: float) -> None:
+        """Handle the leader's answer to a request."""
+        start_counter, number = response.token
+        if start_counter == self._start_counter:
+            self.confirmed(number, response.index, now_ms)
+
+    def confirmed(self, number: object, index: Index, now_ms: float) -> None:
+        """Let the reads of barrier `number` run when `index` is applied. Index 0: the barrier was refused."""
+        waited_ms = self._barrier.confirmed(cast(int, number), index, now_ms)
+        if waited_ms is not None:
+            self._samples.barrier_ms.append(waited_ms)
+
+    def forget(self, client: Client) -> None:
+        """Drop the reads of a client that has disconnected, if they wait for the next turn."""
+        self._left = [group for group in self._left if group.client is not client]
+
+    def refuse_left(self, reason: Refusal) -> list[Answer]:
+        """Refuse the reads that wait for the next turn."""
+        left, self._left, self.again = self._left, [], False
+        return refuse(left, reason)
+
+    def answer(self, now_ms: float) -> list[Answer]:
+        """Run the reads that can run now, as many as fit into one turn."""
+        due = self._barrier.due(self._applier.index, now_ms)
+        stale, self._stale = self._stale, []
+        return [*self._answer_due(due), *self._answer_stale(stale)]
+
+    def _answer_due(self, due: list[CommandGroup]) -> list[Answer]:
+        """Run the reads that were left over, and the new ones."""
+        self.again = False
+        groups = _in_turn(self._left, due, oldest_first=self._oldest_first) if self._left else due
+        self._oldest_first = not self._oldest_first
+        self._left = []
+        if not groups:
+            return []
+        log_time_ms = self._applier.log_time_ms
+        commands = [pair for group in groups for pair in group.database_reads()]
+        now_ms = max(log_time_ms, self._core.clock.now_ms())
+        replies = self._machine.read(commands, log_time_ms, now_ms)
+        if replies is None:
+            return self._answer_one_by_one(groups, log_time_ms, now_ms)
+        return self._share(groups, replies)
+
+    def _answer_stale(self, groups: list[CommandGroup]) -> list[Answer]:
+        """Run stale reads at the time of the last applied entry."""
+        if not groups:
+            return []
+        self._counters.reads_stale += sum([group.count for group in groups])
+        log_time_ms = self._applier.log_time_ms
+        commands = [pair for group in groups for pair in group.database_reads()]
+        replies = self._machine.read(commands, log_time_ms, log_time_ms)
+        assert replies is not None, "at the log's time, reads need no log entry"
+        return self._share(groups, replies)
+
+    def _share(self, groups: list[CommandGroup], replies: Sequence[Reply]) -> list[Answer]:
+        """Divide replies among the groups. Groups without replies run in the next turn.
+
+        If the replies end within a group, its client gets those that there are, and submits the other reads
+        again."""
+        self._counters.reads_answered += len(replies)
+        answers: list[Answer] = []
+        start = 0
+        for place, group in enumerate(groups):
+            count = group.count
+            part = replies[start : start + count]
+            if len(part) == count:
+                answers.append(Answer(group.client, count, part))
+            elif part:
+                unrun = [command for _, command in group.reads[len(part) :]]
+                answers.append(Answer(group.client, len(part), part, None, unrun))
+            else:
+                self._leave(groups[place:])
+                break
+            start += count
+        return answers
+
+    def _answer_one_by_one(self, groups: list[CommandGroup], log_time_ms: int, now_ms: int) -> list[Answer]:
+        """Run each group by itself, because some of them need a log entry."""
+        answers: list[Answer] = []
+        for place, group in enumerate(groups):
+            replies = self._machine.read(group.database_reads(), log_time_ms, now_ms)
+            if replies is None:
+                answers += self._read_at_entry(group)
+                continue
+            answers += self._share([group], replies)
+            if len(replies) < group.count:
+                self._leave(groups[place + 1 :])
+                break
+        return answers
+
+    def _read_at_entry(self, group: CommandGroup) -> list[Answer]:
+        self._counters.reads_at_entry += group.count
+        self.again = True
+        refusal = self._at_entry(group)
+        return [] if refusal is None else refuse([group], refusal)
+
+    def _leave(self, groups: list[CommandGroup]) -> None:
+        self._left += groups
+        self.again = True
+
+
+def _in_turn(left: list[CommandGroup], due: list[CommandGroup], *, oldest_first: bool) -> list[CommandGroup]:
+    """Return groups in the order in which they run when there are too many for one turn.
+
+    Small groups come first, so that they do not wait for large ones. The oldest group comes before them in
+    every other turn, so that it runs at some time. It must not come first in each turn: a long read ends the
+    turn each time, and needs many of them."""
+    others = sorted([*left[1:], *due], key=_count)
+    return [left[0], *others] if oldest_first else [*others, left[0]]
+
+
+def _count(group: CommandGroup) -> int:
+    return group.count

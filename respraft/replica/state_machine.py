@@ -1,0 +1,178 @@
+"""The machine: it has the replicated state, and runs the commands of the log on it.
+
+The Redis keyspace is one machine (`engine/state_machine.py`). The library makes machines of its users'
+objects (`library/adapter.py`). The replica knows only this Protocol.
+
+A machine must ensure:
+
+* **Determinism.** Replies, effects and the state after `apply` depend only on the arguments and on the state
+  before. A machine must not use a clock, its own random numbers, the order of a set, or object addresses.
+* **Atomic runs.** All changes since the last `commit` are stored in one piece with the `meta` values. After a
+  crash, the state may be older, because the Raft log has the newer entries. But it is always the state at a
+  `commit`.
+* **A command that fails changes nothing**, and its reply is the same error on every node. A storage error is
+  not a reply: the exception must propagate and stop the node.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Protocol, TypeAlias
+
+from respraft.watchdog.activity import Activity
+
+META_PREFIX: Final = b"m"
+"""First byte of the store keys under which a machine stores the `meta` values of `commit`."""
+
+Command: TypeAlias = list[bytes]
+"""A command's name and arguments, as the client sent them."""
+AttachedRead: TypeAlias = tuple[int, int, Command]
+"""Position, database and command. The read runs before the write at this position of the batch."""
+DatabaseCommand: TypeAlias = tuple[int, Command]
+"""Database number and command."""
+Reply: TypeAlias = Any
+"""A reply. The replica does not look into it."""
+Effect: TypeAlias = Any
+"""Something that a command reports in addition to its reply, for example a key event. The replica does not
+look into it."""
+
+
+class Machine(Protocol):
+    """See the module's docstring. All methods are called on one thread."""
+
+    @property
+    def databases(self) -> int:
+        """Return the number of databases. Their numbers begin at 0."""
+        ...
+
+    @property
+    def activity(self) -> Activity:
+        """Return the record of what is running. The caller notes entries, and the machine its commands."""
+        ...
+
+    def use_level(self, level: int) -> None:
+        """Do as releases with this feature level do (`feature_level.py`), from the next entry on.
+
+        So nodes with different releases have the same results. This is called at the start, after `restore`
+        and at the entry that raises the level. Before the first call, the level is 1. It is 0 for the
+        time of a batch of the first release (commit e3e9476), whose replies nobody needs.
+        """
+        ...
+
+    def apply(
+        self,
+        index: int,
+        time_ms: int,
+        commands: Sequence[Command],
+        databases: Sequence[int],
+        reads: Sequence[AttachedRead],
+    ) -> list[Reply]:
+        """Run one committed batch.
+
+        Args:
+            index: The index of the log entry.
+            time_ms: The log's time, which is the current time for all commands of the entry.
+            commands: The writes in order: fewer than 1 << 20, and none is empty. Commands of one name may
+                come as `Columns`.
+            databases: The database of each command; empty: all are 0.
+            reads: Reads of this node's clients, sorted by position. Position `len(commands)` is after all
+                writes. Other nodes do not run these reads, so reads must not change the state.
+
+        Returns:
+            The replies to writes and reads, in the order in which they ran. If the batch is too much work at
+            once, the last commands have no replies: they have not run on any node. At least one write runs.
+            The caller puts the others into a later batch.
+        """
+        ...
+
+    def checksum(self, replies: list[Reply], value: int) -> int:
+        """Continue the checksum `value` with what the writes of the last `apply` have produced.
+
+        `replies` are those of the writes. The result must be the same on every node whose state is right.
+        """
+        ...
+
+    def expire(self, index: int, time_ms: int) -> int:
+        """Delete a limited number of expired keys, and return how many.
+
+        This is called once for every log entry, after its commands.
+        """
+        ...
+
+    def run_is_full(self) -> bool:
+        """Return whether the entries since the last `commit` have taken so much memory or time that the run
+        ends here. This may differ between nodes."""
+        ...
+
+    def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:
+        """End a run: all changes since the last commit, and `meta`, belong together.
+
+        Returns:
+            The effects of the run in the order of the log, the same on every node. Commands that failed and
+            reads have none. Only the kinds that `want_effects` has named are returned.
+        """
+        ...
+
+    def want_effects(self, kinds: int) -> None:
+        """Have `commit` return effects of these kinds from now on, and no others.
+
+        Args:
+            kinds: A sum of constants that the machine defines; 0 as long as this was not called.
+        """
+        ...
+
+    def takes_more(self) -> bool:
+        """Return whether entries can be applied now. False: the store is busy.
+
+        The caller asks again in a few milliseconds. This must not wait for the store, because the node has to
+        send heartbeats.
+        """
+        ...
+
+    def meta(self, key: bytes) -> bytes | None:
+        """Return the newest `meta` value of `key`; None: there is none.
+
+        Its store key is `META_PREFIX` and `key`, so that the values of a snapshot can be read without a
+        machine."""
+        ...
+
+    def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
+        """Run reads on the committed state, at the time `now_ms`.
+
+        This is not called between `apply` and `commit`.
+
+        Returns:
+            The replies. If the commands are too much work at once, the last ones have no reply. They get one
+            when the caller submits the same objects again. A long read may need many calls. None: a key has
+            expired at `now_ms`, but not at the log's time `log_time_ms`.
+            Then the reads need a log entry, so that all nodes agree on the key.
+        """
+        ...
+
+    def next_deadline(self) -> int | None:
+        """Return the earliest deadline of a key (Unix ms), or an earlier time; None: there is none."""
+        ...
+
+    def flush(self) -> None:
+        """Write all committed changes to disk."""
+        ...
+
+    def begin_flush(self) -> Callable[[], None] | None:
+        """Begin to write all committed changes to disk.
+
+        Returns:
+            A function that completes the flush. It takes long, and is called on another thread while the
+            machine is in use. None: a flush is not possible now, for a reason that was logged. Nothing is
+            lost, but the log cannot be cut.
+        """
+        ...
+
+    def restore(self, state: Any) -> None:
+        """Replace the state by a snapshot of another node.
+
+        Args:
+            state: The opened snapshot: a store of the same kind as the machine was created with.
+        """
+        ...
+
+    def digest(self) -> bytes:
+        """Return a hash of the committed state, for tests and the simulator."""
+        ...

@@ -1,0 +1,1 @@
+"""The state of a client: AUTH, MULTI, WATCH, blocking, CLIENT PAUSE, and tracking."""

@@ -1,0 +1,446 @@
+"""The users as this node knows them: logging in, checking what clients send, and ACL LOG.
+
+The rules are a part of the replicated state (`engine/acl_users.py`). Until somebody changes the user
+`default`, its password is that of the configuration (`client.requirepass`).
+
+A node checks a command when it arrives. This gives quick answers, and entries in ACL LOG. But the node may
+not know the last change of the rules yet, so writes are checked again when they are applied.
+
+After a start, the node may lack changes that were acknowledged long ago. It accepts logins all the same,
+because operators need a node that has no leader. Until it has caught up, it checks these logins again after
+each change, and closes the connections whose password is not valid.
+"""
+
+import itertools
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+from weakref import WeakKeyDictionary
+
+from respraft.config import KIB, ClientConfig, is_loopback
+from respraft.engine.acl import STORED_LEVEL, Denial, User, changed, hash_of, unreadable_error
+from respraft.engine.acl_users import DEFAULT, Users, needs_check, original, refuse
+from respraft.engine.definition import CALLS, NO_AUTH, Args, Definition
+from respraft.engine.effects import USERS_CHANGED
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.table import CommandTable
+from respraft.node.interface import EffectReceiver
+from respraft.replica.command_group import CommandGroup
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import ReplyError, not_authenticated, quoted, wrong_password
+from respraft.resp.replies import Reply
+from respraft.resp.requests import RequestLimits
+from respraft.server.runtime.effect_queue import EffectQueue
+
+MERGED_MS: Final = 60_000
+"""The same denial within this time only increases the count of its entry."""
+
+MERGED_ENTRIES: Final = 10
+"""Only so many of the newest entries are compared with a new one."""
+
+AUTH: Final = "auth"
+"""Reason of an entry: a wrong password."""
+
+LOGGED_BYTES_MAX: Final = 1024
+"""An entry has only the beginning of a longer key, channel or user name, because clients choose them."""
+
+_ALL: Final = (b"on", b"nopass", b"~*", b"&*", b"+@all")
+
+_log: Final = logging.getLogger("respraft.acl")
+
+
+class Caller(Protocol):
+    """A connection that has sent a command."""
+
+    user: User
+
+    @property
+    def transaction(self) -> Any: ...
+
+
+class Account(Caller, Protocol):
+    """A connection with its user."""
+
+    @property
+    def authenticated(self) -> bool: ...
+
+    def renew_check(self) -> None: ...
+
+
+class Host(Protocol):
+    """The node whose state has the users."""
+
+    def has_caught_up(self) -> bool:
+        """Tell whether it has applied all entries that were committed before its start."""
+        ...
+
+    def expel(self, client: Any) -> None:
+        """Close a connection at once, and drop its commands."""
+        ...
+
+    def keep_users(self) -> None:
+        """Make the present users durable soon. Without a leader, a node cannot replay the end of its log."""
+        ...
+
+
+@dataclass(slots=True)
+class LogEntry:
+    """An entry of ACL LOG."""
+
+    number: int
+    reason: str
+    context: str
+    """toplevel or multi."""
+    object: bytes
+    user: bytes
+    created_ms: float
+    updated_ms: float
+    client: bytes
+    """Its line in CLIENT LIST."""
+    count: int = 1
+
+
+class Accounts(EffectReceiver):
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        table: CommandTable,
+        *,
+        requirepass: str,
+        clients: Callable[[], Iterable[Account]],
+        dismiss: Callable[[Any], None],
+        now_ms: Callable[[], float],
+        log_max: Callable[[], int],
+    ) -> None:
+        """Begin with the one user of the configuration. `follow` adds those of the state.
+
+        Args:
+            table: The commands.
+            requirepass: Password of the user `default`, or "".
+            clients: Returns all connections.
+            dismiss: Closes a connection, after the reply to its last command.
+            now_ms: A clock that never goes back.
+            log_max: Returns how many entries ACL LOG may have.
+        """
+        self._table = table
+        self._clients = clients
+        self._dismiss = dismiss
+        self._now_ms = now_ms
+        self._log_max = log_max
+        password = (b">" + requirepass.encode(),) if requirepass else ()
+        self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
+        self._users: Callable[[], Users | None] = lambda: None
+        self._describe: Callable[[Any], bytes] = lambda _client: b""
+        self._keeps_channels: Callable[[Any], bool] = lambda _client: True
+        self._numbers = itertools.count()
+        self._known = 0  # `Users.changes` when the connections got their rules.
+        self._reported: list[bytes] = []  # Unreadable users.
+        self._host: Host | None = None
+        self._catching_up: Host | None = None  # The host, until it has caught up.
+        self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Password hashes until then.
+        self.log: deque[LogEntry] = deque()
+        """Denials, the newest one first."""
+
+    def follow(
+        self,
+        users: Callable[[], Users],
+        effects: EffectQueue,
+        *,
+        describe: Callable[[Any], bytes],
+        keeps_channels: Callable[[Any], bool],
+        host: Host | None = None,
+    ) -> None:
+        """Use the users of the replicated state from now on.
+
+        Args:
+            users: Returns them.
+            effects: Tell when they change.
+            describe: Returns a connection's line in CLIENT LIST.
+            keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
+            host: The node. None: the users are never outdated.
+        """
+        self._host = self._catching_up = host
+        self._users = users
+        self._describe = describe
+        self._keeps_channels = keeps_channels
+        effects.listen(self, USERS_CHANGED)
+
+    def __getitem__(self, name: bytes) -> User | None:
+        """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""
+        users = self._users()
+        return self.present(name) if name == DEFAULT or (users is not None and users.has(name)) else None
+
+    def present(self, name: bytes) -> User | None:
+        """Return a user that is known or about to be stored, or None. This reads no other user's name."""
+        users = self._users()
+        user = None if users is None else users[name]
+        return self._of_configuration if user is None and name == DEFAULT else user
+
+    @property
+    def default(self) -> User:
+        """The user of connections that have not logged in as another one."""
+        user = self.present(DEFAULT)
+        assert user is not None, "it always exists"
+        return user
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a new connection may run commands without a password."""
+        return self.default.enabled and self.default.without_password
+
+    @property
+    def level(self) -> int:
+        """The feature level by which rules are stored."""
+        users = self._users()
+        return STORED_LEVEL if users is None else users.level
+
+    @property
+    def unreadable(self) -> list[bytes]:
+        """The names of the users whose stored rules cannot be loaded."""
+        users = self._users()
+        return [] if users is None else users.unreadable
+
+    def report_unreadable(self) -> None:
+        """Log each unreadable user once."""
+        reported, self._reported = self._reported, self.unreadable
+        for name in sorted({*self._reported} - {*reported}):
+            _log.error(
+                "the stored ACL rules of user %r cannot be loaded. The user keeps its passwords, and only "
+                "the rights that are certain. Look at them with ACL GETUSER, and repair the user with "
+                "ACL SETUSER or ACL DELUSER",
+                quoted(name),
+            )
+
+    def all(self) -> list[User]:
+        """Return all users, by name."""
+        users = self._users()
+        names = {DEFAULT, *(() if users is None else users.names())}
+        return [user for name in sorted(names) if (user := self[name]) is not None]
+
+    def log_in(self, client: Caller, name: bytes, password: bytes, *, command: bytes) -> User:
+        """Return the user with a name and a password.
+
+        Raises:
+            ReplyError: One of them is wrong, or the user is disabled.
+        """
+        user = self[name]
+        if user is None or not user.has_password(password):
+            self._note(client, AUTH, command, name)
+            raise wrong_password()
+        if self._catching_up is not None:
+            self._early[client] = hash_of(password)
+        return user
+
+    def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
+        """Return why a user may not run a command, or None.
+
+        Somebody must be able to repair an unreadable user. If nobody else can, a user may run ACL SETUSER
+        whose unreadable rules seem to allow it.
+        """
+        denial = user.denial(definition, args)
+        if denial is None or definition.name != b"ACL|SETUSER":
+            return denial
+        if all(selector.denial(definition, args) for selector in user.doubtful):
+            return denial
+        able = [each for each in self.all() if each.enabled and (each.without_password or each.passwords)]
+        return denial if any(each.denial(definition, args) is None for each in able) else None
+
+    def check_for(
+        self, client: Caller, *, at_exec: bool = False
+    ) -> Callable[[Args], Definition | ReplyError]:
+        """Return what decides which commands a client may send."""
+        check = self._table.check
+        user = client.user
+        if user.may_do_all:
+            return check
+
+        def check_access(args: Args) -> Definition | ReplyError:
+            definition = check(args)
+            if isinstance(definition, ReplyError):
+                return definition
+            denial = self.denial(user, definition, args)
+            if denial is None:
+                return unreadable_error(user.name) if _needs_repair(user, definition) else definition
+            in_transaction = at_exec or client.transaction is not None
+            self._note(client, denial.reason, denial.object, client.user.name, in_transaction=in_transaction)
+            return refuse(definition, denial)
+
+        return check_access
+
+    def note_denials(self, client: Caller, commands: Iterable[Args]) -> None:
+        """Note those commands of a transaction that the rules forbid by now. They get an error."""
+        check = self.check_for(client, at_exec=True)
+        for args in commands:
+            check(args)
+
+    def renew_if_changed(self) -> None:
+        """Call `renew` if the rules have changed since the last time. Call this after applying entries."""
+        users = self._users()
+        if users is not None and users.changes != self._known:
+            self.renew()
+        if self._catching_up is not None and self._catching_up.has_caught_up():
+            self._catching_up = None
+            self._early.clear()
+
+    def on_effects(self, _effects: Sequence[Any]) -> None:
+        """Take over new rules."""
+        self.renew()
+        if self._host is not None:
+            self._host.keep_users()
+
+    def on_effects_missed(self) -> None:
+        """Take over new rules, if there are some."""
+        self.renew()
+
+    def renew(self) -> None:
+        """Give all connections the present rules of their users. Close those that have lost their user."""
+        users = self._users()
+        self._known = 0 if users is None else users.changes
+        for client in list(self._clients()):
+            user = self.present(client.user.name)
+            if user is client.user:
+                continue
+            client.user = user or User(client.user.name)  # A new one has no rights.
+            client.renew_check()
+            if self._catching_up is not None and client.authenticated and not self._could_log_in(client):
+                self._catching_up.expel(client)
+            elif user is None or not self._keeps_channels(client):
+                self._dismiss(client)
+
+    def _could_log_in(self, client: Account) -> bool:
+        """Tell whether the present rules accept a login that was made before the node had caught up."""
+        user = client.user
+        return user.enabled and (user.without_password or self._early.get(client) in user.passwords)
+
+    def _note(
+        self, client: Caller, reason: str, what: bytes, user: bytes, *, in_transaction: bool = False
+    ) -> None:
+        """Add an entry to ACL LOG."""
+        now_ms = self._now_ms()
+        what, user = what[:LOGGED_BYTES_MAX], user[:LOGGED_BYTES_MAX]
+        context = "multi" if in_transaction else "toplevel"
+        for entry in itertools.islice(self.log, MERGED_ENTRIES):
+            same = (entry.reason, entry.context, entry.object, entry.user) == (reason, context, what, user)
+            if same and now_ms - entry.updated_ms <= MERGED_MS:
+                entry.count += 1
+                entry.updated_ms, entry.client = now_ms, self._describe(client)
+                self.log.remove(entry)
+                self.log.appendleft(entry)
+                return
+        number = next(self._numbers)
+        described = self._describe(client)
+        self.log.appendleft(LogEntry(number, reason, context, what, user, now_ms, now_ms, described))
+        while len(self.log) > self._log_max():
+            self.log.pop()
+
+
+def _needs_repair(user: User, definition: Definition) -> bool:
+    """Tell whether a command needs a check in the log, which older nodes cannot make for this user."""
+    if not user.stops_older_nodes:
+        return False
+    return bool(definition.flags & CALLS) if user.name == DEFAULT else needs_check(definition)
+
+
+def still_allowed(
+    group: CommandGroup, replies: Sequence[Reply], check: Callable[[Args], Definition | ReplyError]
+) -> list[Reply]:
+    """Return replies to a group without those to reads that the rules forbid by now.
+
+    Writes, and the commands of transactions, were checked when they ran.
+    """
+    allowed = list(replies)
+    for number, (position, args) in enumerate(group.reads, len(group.replies)):
+        refusal = None if args[0] == TRANSACTION else check(original(args))
+        if isinstance(refusal, ReplyError) and position + number < len(allowed):
+            allowed[position + number] = refusal
+    return allowed
+
+
+# Decide which clients may run commands, and limit the others.
+#
+# If the user `default` has a password (`client.requirepass`, or ACL SETUSER), a client can only log in at
+# first, and has low limits. If it has none, the node serves only clients on its own machine, unless
+# `client.trust_network` is set. Other clients get an error and are closed.
+
+
+LIMITS: Final = RequestLimits(
+    arguments_max=10,
+    bulk_bytes_max=16 * KIB,
+    inline_bytes_max=16 * KIB,
+    header_bytes_max=64,
+    authenticated=False,
+)
+"""Limits for a client that has not sent the password. The first two are the same as in Redis."""
+
+INPUT_BYTES_MAX: Final = 20 * KIB
+"""Maximum size of all commands of a client that has not sent the password. The longest argument fits. Ten
+thousand clients that send this much and then stop take 200 MB."""
+
+OUTPUT_BYTES_MAX: Final = KIB
+"""Maximum size of the replies that a client without the password has not read, as in Redis."""
+
+COMMANDS_MAX: Final = 100
+"""Maximum number of commands before the password. Client libraries need one or two. The limit makes floods of
+commands cheaper for the node, and slows down an attacker who tries passwords."""
+
+DENIED_COMMANDS_MAX: Final = 4
+"""Maximum number of commands if the node has no password, so that the client can never log in. redis-py
+ignores the replies to its first two commands (CLIENT SETINFO). The third reply shows the reason to the
+user."""
+
+
+class Gate:
+    """The rules of one node. While a client has not logged in, `check` replaces the check of the command
+    table."""
+
+    def __init__(self, config: ClientConfig, table: CommandTable, accounts: Accounts) -> None:
+        """Take the rules from `config` and `accounts`. `table` has all commands of the server."""
+        self._table = table
+        self._accounts = accounts
+        self._trusts_network = config.trust_network
+
+    @property
+    def commands_max(self) -> int:
+        """The connection is closed after this many commands."""
+        return DENIED_COMMANDS_MAX if self._accounts.is_open else COMMANDS_MAX
+
+    @property
+    def complaint(self) -> str:
+        """What to log when a client is refused; "" if clients can log in."""
+        text = "refused: without a password this node serves only its own machine. Set client.requirepass"
+        return text if self._accounts.is_open else ""
+
+    def holds(self, host: str) -> bool:
+        """Return whether a client that connects from `host` must log in first, or is refused."""
+        return not self._accounts.is_open or not (self._trusts_network or is_loopback(host))
+
+    def check(self, args: Command) -> Definition | ReplyError:
+        """Return the definition of a command that may run without the password, or the error that refuses
+        it."""
+        if self._accounts.is_open:
+            return ReplyError(
+                "DENIED",
+                "this node has no password, so it serves only clients on its own machine. To serve others, "
+                "set client.requirepass in the configuration of every node and start it again. Or set "
+                "client.trust_network = true, which lets everybody read, change and delete everything.",
+            )
+        spec = self._table.check(args)
+        if isinstance(spec, ReplyError) or spec.flags & NO_AUTH:
+            return spec
+        return not_authenticated()
+
+
+def host_of(address: str) -> str:
+    """Return the host of a client's address, without brackets; "" if the address is not known."""
+    return address.rpartition(":")[0].strip("[]")
+
+
+def address_text(address: object) -> str:
+    """Return host:port of a socket's address."""
+    if isinstance(address, tuple) and len(address) >= 2:
+        host, port = address[0], address[1]
+        return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
+    return str(address or "")

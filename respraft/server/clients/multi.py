@@ -1,0 +1,148 @@
+"""What a connection remembers of a transaction: the commands since MULTI, and the keys that it watches.
+
+WATCH reads the revisions of its keys. The transaction takes these along into the log, where every node
+compares them. Revision 0 means that a key was absent. A key that comes and goes again has revision 0 again.
+So the server tells a connection when something happens to an absent key that it watches (`watch.py`).
+Effects cover the log up to the arrival of EXEC. The transaction has the rest checked in the log
+(`keyspace/removals.py`).
+"""
+
+from contextlib import suppress
+from itertools import chain
+from typing import Final
+
+from respraft.engine.arguments import parse_database
+from respraft.engine.definition import NO_MULTI, Args, Definition, Kind
+from respraft.engine.multi import COMMANDS_MAX, Watched
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import QUEUED, SimpleString
+
+HELD: Final = b"(held)"
+"""Name of a command that waits because of CLIENT PAUSE."""
+
+AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"RESET", HELD])
+"""Commands that are executed inside a transaction, and not queued."""
+
+BYTES_MAX: Final = 64 << 20
+"""Longer transactions are refused. One log entry has all of it."""
+
+WORDS_MAX: Final = 1_000_000
+"""Each node needs 0.2 s to read this many from the log."""
+
+WATCHED_MAX: Final = 10_000
+"""Keys that a connection may watch. Each node compares all of them when it applies the transaction."""
+
+WATCHED_BYTES_MAX: Final = 1 << 20
+"""Length of the names of these keys. The log entry of the transaction has all of them."""
+
+
+class Transaction:
+    """The commands that a client has sent since MULTI."""
+
+    __slots__ = (
+        "bytes",
+        "commands",
+        "databases",
+        "failed",
+        "is_one_write",
+        "local",
+        "selected",
+        "words",
+        "writes",
+    )
+
+    def __init__(self, database: int) -> None:
+        """Begin without commands.
+
+        Args:
+            database: The connection's.
+        """
+        self.commands: list[Args] = []
+        """Those that run on the keyspace, in order."""
+        self.databases: list[int] = []
+        """The database of each of them."""
+        self.writes = False
+        """Whether one of them writes."""
+        self.is_one_write = False
+        """Whether the transaction is complete, and its only command can be executed without it."""
+        self.local: list[tuple[int, Args]] = []
+        """The local commands. Each has its position among all commands."""
+        self.selected = database
+        """The database of the next command."""
+        self.failed = False
+        """A command was refused, so EXEC runs nothing."""
+        self.bytes = 0
+        self.words = 0
+
+    @property
+    def count(self) -> int:
+        """Return how many commands there are."""
+        return len(self.commands) + len(self.local)
+
+    def add(self, definition: Definition, args: Args) -> SimpleString | ReplyError:
+        """Append a command, and return the reply to it. It has been checked."""
+        if definition.flags & NO_MULTI:
+            return ReplyError("ERR", "Command not allowed inside a transaction")
+        if self.failed:
+            return QUEUED
+        refusal = self._weigh(1, len(args), sum(map(len, args)))
+        if refusal is not None:
+            return refusal
+        if definition.kind is not Kind.LOCAL:
+            self.commands.append(args)
+            self.databases.append(self.selected)
+            self.writes = self.writes or definition.kind is Kind.WRITE
+            return QUEUED
+        self.local.append((self.count, args))
+        if definition.name == b"SELECT":
+            with suppress(ReplyError):  # Otherwise EXEC returns this error.
+                self.selected = parse_database(args[1])
+        return QUEUED
+
+    def add_alike(self, definition: Definition, commands: list[Args]) -> bool:
+        """Append commands with one definition that run on the keyspace. Return False if one is refused."""
+        if definition.flags & NO_MULTI:
+            return False
+        number = len(commands)
+        size = sum(map(len, chain.from_iterable(commands)))
+        if self._weigh(number, number * len(commands[0]), size) is not None:
+            return False
+        self.commands += commands
+        self.databases += [self.selected] * number
+        self.writes = self.writes or definition.kind is Kind.WRITE
+        return True
+
+    def _weigh(self, number: int, words: int, size: int) -> ReplyError | None:
+        """Count further commands, and return a refusal if the transaction gets too large."""
+        self.bytes += size
+        self.words += words
+        if self.bytes <= BYTES_MAX and self.words <= WORDS_MAX and self.count + number <= COMMANDS_MAX:
+            return None
+        return ReplyError(
+            "ERR",
+            f"the transaction is too large: at most {COMMANDS_MAX} commands, {WORDS_MAX} words and "
+            f"{BYTES_MAX} bytes. Nothing will be executed. Split it",
+        )
+
+    def fail(self) -> None:
+        """Drop all commands. Only the refusal by EXEC is left to do."""
+        self.failed = True
+        self.commands, self.databases, self.local, self.bytes = [], [], [], 0
+
+
+class Watch:
+    """The keys that a connection watches."""
+
+    __slots__ = ("changed", "revisions", "unseen")
+
+    def __init__(self) -> None:
+        self.revisions: dict[tuple[int, bytes], int] = {}
+        """The revision that each key had at WATCH, by database and key."""
+        self.changed = False
+        """Something has happened to a key that was absent."""
+        self.unseen = 0
+        """The first revision that `changed` does not cover. 0: the log cannot check the later ones."""
+
+    def watched(self) -> list[Watched]:
+        """Return the keys in the form that a transaction takes along."""
+        return [Watched(*name, revision or -self.unseen) for name, revision in self.revisions.items()]

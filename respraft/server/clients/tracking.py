@@ -1,0 +1,408 @@
+"""Client-side caching: tell clients when keys that they have read change (CLIENT TRACKING).
+
+In the default mode the server remembers which keys a client has read. It tells the client once when such a
+key changes, and forgets the key. In broadcast mode a client hears of all changes of keys with its prefixes.
+
+An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
+Without REDIRECT, a client gets the replies and the invalidations of a turn together. So it never uses an old
+value after its own write.
+"""
+
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final, Protocol
+
+from respraft.engine.acl_users import original
+from respraft.engine.definition import CALLS, READONLY, Args, Definition, keys_of
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.engine.table import CommandTable
+from respraft.node.interface import EffectReceiver
+from respraft.replica.answer import Answer
+from respraft.replica.command_group import CommandGroup
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP3, Push, encode
+from respraft.server.clients.multi import HELD
+from respraft.server.runtime.effect_queue import EffectQueue
+
+CHANNEL: Final = b"__redis__:invalidate"
+"""In RESP2 another connection gets the invalidations, as messages of this channel."""
+
+PREFIXES_MAX: Final = 500
+"""Prefixes that a client can have."""
+
+PREFIX_BYTES_MAX: Final = 256
+"""Length of a prefix. Each key that changes is looked up once for each length."""
+
+ALL_PREFIXES_MAX: Final = 200_000
+"""Prefixes that all clients of a node together can have: about 100 MB."""
+
+TABLE_BYTES_MAX: Final = 128 << 20
+"""Memory for the names and the readers of tracked keys. Above it, the oldest keys are forgotten."""
+
+READER_BYTES: Final = 50
+"""Memory for each reader of a key."""
+
+FORGOTTEN_AT_ONCE: Final = 1000
+"""Keys that are forgotten in one pass of the event loop, besides one for each key that was just read."""
+
+OWN_GROUPS: Final = 64
+"""Groups of a client whose effects may still be under way. See `Tracking.own`."""
+
+_KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", HELD)
+"""After commands whose names begin like this, CLIENT CACHING still concerns the next command."""
+
+
+class Tracking:
+    """What a connection has asked for with CLIENT TRACKING."""
+
+    __slots__ = (
+        "broadcast",
+        "broken",
+        "caching",
+        "group",
+        "no_loop",
+        "opt_in",
+        "opt_out",
+        "own",
+        "prefixes",
+        "redirect",
+    )
+
+    def __init__(self) -> None:
+        self.redirect = 0
+        """The connection that gets the invalidations; 0: this one."""
+        self.broadcast = False
+        self.prefixes: dict[bytes, None] = {}
+        """Of broadcast mode."""
+        self.opt_in = False
+        """Only keys of commands behind CLIENT CACHING YES count."""
+        self.opt_out = False
+        """Keys of commands behind CLIENT CACHING NO do not count."""
+        self.caching = False
+        """CLIENT CACHING was called for the next command."""
+        self.no_loop = False
+        """The client does not want to hear of its own changes."""
+        self.group: CommandGroup | None = None
+        """The commands under way."""
+        self.own: deque[range] = deque(maxlen=OWN_GROUPS)
+        """Revisions of the client's last groups of writes, for `no_loop`."""
+        self.broken = False
+        """The connection of `redirect` has gone."""
+
+
+class Client(Protocol):
+    """A connection that tracks keys, or that gets the invalidations of another one."""
+
+    protocol: int
+    database: int
+    tracking: Tracking | None
+
+    @property
+    def id(self) -> int: ...
+
+    def push(self, data: bytes) -> None: ...
+
+
+class TrackingTable(EffectReceiver):
+    """The keys and prefixes that clients of this node track."""
+
+    def __init__(
+        self,
+        effects: EffectQueue,
+        table: CommandTable,
+        find_client: Callable[[int], Client | None],
+        *,
+        subscribes: Callable[[Any], bool],
+        has_read: Callable[[int], bool] | None = None,
+    ) -> None:
+        """Begin without clients. Effects are only collected while there are some.
+
+        Args:
+            effects: Where changes of keys come from.
+            table: Knows which arguments are keys.
+            find_client: Returns a connection by its id.
+            subscribes: Tells whether a connection has subscriptions.
+            has_read: Tells whether a script has read keys (`KeyspaceMachine.has_read`).
+        """
+        self._effects = effects
+        self._table = table
+        self._find_client = find_client
+        self._subscribes = subscribes
+        self._has_read = has_read
+        self._clients: dict[Client, None] = {}
+        # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
+        self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
+        self._keys_bytes = 0
+        self._readers_total = 0
+        self._to_forget = 0  # Limit for the next `_forget_oldest`. 0: no call is scheduled.
+        self._by_prefix: dict[bytes, dict[Client, None]] = {}  # Of broadcast mode.
+        self._lengths: Counter[int] = Counter()  # How many of these prefixes have each length.
+        self._prefixes_total = 0  # Of all clients together.
+        self._keys_max = 0
+
+    def __len__(self) -> int:
+        return len(self._clients)
+
+    def counts(self) -> dict[str, int]:
+        """Return what INFO says of the table."""
+        return {
+            "tracking_total_keys": len(self._by_key),
+            "tracking_total_items": self._readers_total,
+            "tracking_total_prefixes": len(self._by_prefix),
+        }
+
+    def begin(self, client: Client, tracking: Tracking) -> None:
+        """Track keys for a client from now on.
+
+        Raises:
+            ReplyError: There are too many prefixes.
+        """
+        if self._prefixes_total + len(tracking.prefixes) > ALL_PREFIXES_MAX:
+            raise ReplyError("ERR", "clients of this node have too many prefixes. Connect to another node")
+        self._forget_prefixes(client)
+        client.tracking = tracking
+        self._clients[client] = None
+        for prefix in _prefixes_of(tracking):
+            if prefix not in self._by_prefix:
+                self._by_prefix[prefix] = {}
+                self._lengths[len(prefix)] += 1
+            self._by_prefix[prefix][client] = None
+            self._prefixes_total += 1
+        self._effects.listen(self, ALL_EFFECTS, for_clients=True)
+
+    def end(self, client: Client) -> None:
+        """Track nothing more for a client."""
+        if client.tracking is None:
+            return
+        self._forget_prefixes(client)
+        client.tracking = None
+        del self._clients[client]
+        if not self._clients:
+            self._forget_keys()
+            self._effects.listen(self, 0)
+
+    def _forget_prefixes(self, client: Client) -> None:
+        for prefix in _prefixes_of(client.tracking):
+            clients = self._by_prefix[prefix]
+            del clients[client]
+            self._prefixes_total -= 1
+            if not clients:
+                del self._by_prefix[prefix]
+                self._lengths[len(prefix)] -= 1
+                if not self._lengths[len(prefix)]:
+                    del self._lengths[len(prefix)]
+
+    def submitted(self, client: Client, group: CommandGroup) -> None:
+        """Note which commands of a client are under way."""
+        tracking = client.tracking
+        assert tracking is not None, "the caller has checked this"
+        tracking.group = group if group.count else None
+
+    def runs_local(self, client: Client, definition: Definition | ReplyError, args: Args) -> None:
+        """Note that a client runs a local command, a refused one, or one that may wait for a key."""
+        assert client.tracking is not None, "the caller has checked this"
+        if isinstance(definition, ReplyError):
+            client.tracking.caching = False
+        elif definition.waits is not None:
+            self.submitted(client, CommandGroup(client, client.database, [], [(0, args)], 0))
+        elif not definition.name.startswith(_KEEP_CACHING):
+            client.tracking.caching = False
+
+    def changed_in_transaction(self, client: Client, commands: Iterable[Args]) -> None:
+        """Track all keys that a transaction has read. Its CLIENT TRACKING or CACHING ran after the reads."""
+        tracking = client.tracking
+        if tracking is not None and not tracking.broadcast:
+            tracking.caching = False
+            for args in commands:
+                self._remember(
+                    client.id, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0
+                )
+
+    def _replies_late(self, client: Client) -> None:
+        """Tell a client to drop its cache. Send this message after the replies of this turn.
+
+        Some of these replies are from an earlier turn, so their keys may have changed.
+        """
+
+        def tell(_reply: object) -> None:
+            if client.tracking is not None:
+                self._tell(client, None)
+
+        self._effects.when_delivered().when_resolved(tell)
+
+    def answered(self, client: Client, answer: Answer) -> None:
+        """Note which keys a client has read, and which revisions are its own."""
+        tracking = client.tracking
+        assert tracking is not None, "the caller has checked this"
+        group, tracking.group = tracking.group, None
+        if group is None:
+            return
+        revision = (answer.index << PLACE_BITS) + answer.position
+        if answer.index and tracking.no_loop:
+            tracking.own.append(range(revision, revision + len(group.writes)))
+        if group.replies:
+            self._replies_late(client)
+        caching, tracking.caching = tracking.caching, False
+        if tracking.broadcast:
+            return
+        if not answer.index and tracking.own:
+            revision = tracking.own[-1].stop
+        # Each command with its origin (`_keys_read`), and with the number of writes that it has seen.
+        writes = [(args, revision + place, place + 1) for place, args in enumerate(group.writes)]
+        reads = [(args, -id(args), before) for before, args in group.reads]
+        commands = reads + writes if reads and not group.reads[0][0] else writes + reads
+        chosen = int(caching)  # CLIENT CACHING concerns the first command.
+        for args, origin, seen in commands[:chosen] if tracking.opt_in else commands[chosen:]:
+            self._remember(client.id, self._keys_read(args, origin), revision + seen)
+
+    def _remember(self, client_id: int, keys: Sequence[bytes], revision: int) -> None:
+        for key in keys:
+            readers = self._by_key.get(key)
+            if readers is None:
+                readers = self._by_key[key] = {}
+                self._keys_bytes += len(key)
+            self._readers_total += client_id not in readers
+            readers[client_id] = max(readers.get(client_id, 0), revision)
+        self._forget_later(len(keys))
+
+    def _keys_read(self, args: Args, origin: int) -> list[bytes]:
+        """Return the keys that a command has read. `origin` is that of a script; 0: it may have read."""
+        if args[0] == TRANSACTION:
+            return [key for each in decode_transaction(args).commands for key in self._keys_read(each, 0)]
+        args = original(args)
+        definition = self._table.check(args)
+        if isinstance(definition, ReplyError):
+            return []
+        reads = definition.flags & READONLY
+        if definition.flags & CALLS:
+            reads = not origin or self._has_read is None or self._has_read(origin)
+        return keys_of(definition, args) if reads else []
+
+    def limit(self, keys_max: int) -> None:
+        """Remember so many keys at most; 0: any number."""
+        self._keys_max = keys_max
+        self._forget_later(0)
+
+    @property
+    def _is_too_large(self) -> bool:
+        size = self._keys_bytes + READER_BYTES * self._readers_total
+        return len(self._by_key) > self._keys_max > 0 or size > TABLE_BYTES_MAX
+
+    def _forget_later(self, added: int) -> None:
+        """If the table is too large, forget keys after this turn. An invalidation must follow the value."""
+        if self._to_forget:
+            self._to_forget += added
+        elif self._is_too_large:
+            self._to_forget = FORGOTTEN_AT_ONCE + added
+            self._effects.when_delivered().when_resolved(lambda _reply: self._forget_oldest())
+
+    def _forget_oldest(self) -> None:
+        """Forget keys above the limits. Their clients are told, as if the keys had changed."""
+        while self._to_forget and self._is_too_large:
+            self._to_forget -= 1
+            self._tell_readers(next(iter(self._by_key)), [0])
+        self._to_forget = 0
+        self._forget_later(0)
+
+    def _forget_keys(self) -> None:
+        self._by_key.clear()
+        self._keys_bytes = self._readers_total = 0
+
+    def on_effects(self, effects: Sequence[KeyEffect]) -> None:
+        """Tell clients which keys have changed."""
+        if any(effect.kind == DATABASE_CHANGED for effect in effects):
+            self.on_effects_missed()
+            return
+        changed: dict[bytes, list[int]] = {}
+        for effect in effects:
+            changed.setdefault(effect.key, []).append(effect.revision)
+        self._tell_all(changed)
+
+    def on_effects_missed(self) -> None:
+        """Tell all clients that any key may have changed."""
+        self._forget_keys()
+        for client in list(self._clients):
+            self._tell(client, None)
+
+    def _tell_all(self, changed: dict[bytes, list[int]]) -> None:
+        """Tell the clients of changed keys. Each key comes with the revisions of its changes."""
+        for key, revisions in changed.items():
+            self._tell_readers(key, revisions)
+        oldest = min([revisions[0] for revisions in changed.values()])
+        for prefix, keys in self._with_prefixes(changed):
+            encoded: dict[int, bytes] = {}
+            for client in self._by_prefix[prefix]:
+                tracking = client.tracking
+                if tracking is None or not tracking.own or tracking.own[-1].stop <= oldest:
+                    self._tell(client, keys, encoded)
+                elif news := [key for key in keys if not _are_own(tracking, changed[key])]:
+                    self._tell(client, news)
+
+    def _with_prefixes(self, keys: Iterable[bytes]) -> list[tuple[bytes, list[bytes]]]:
+        """Return the prefixes that some of the keys have, in order, each with its keys."""
+        found: dict[bytes, list[bytes]] = {}
+        lengths = sorted(self._lengths)
+        for key in keys:
+            for length in lengths:
+                if length > len(key):
+                    break
+                if key[:length] in self._by_prefix:
+                    found.setdefault(key[:length], []).append(key)
+        return sorted(found.items())
+
+    def _tell_readers(self, key: bytes, revisions: list[int]) -> None:
+        """Tell the clients that have read a key, and forget it."""
+        readers = self._by_key.pop(key, None)
+        if readers is None:
+            return
+        self._keys_bytes -= len(key)
+        self._readers_total -= len(readers)
+        encoded: dict[int, bytes] = {}
+        for client_id, seen in readers.items():
+            client = self._find_client(client_id)
+            if client is None or client.tracking is None or client.tracking.broadcast:
+                continue
+            if not _are_own(client.tracking, revisions):
+                self._tell(client, [key], encoded)
+            elif revisions[-1] < seen:  # The client has read the key after its own change.
+                self._remember(client_id, [key], seen)
+
+    def _tell(
+        self, client: Client, keys: list[bytes] | None, encoded: dict[int, bytes] | None = None
+    ) -> None:
+        """Send an invalidation.
+
+        Args:
+            client: The client that tracks the keys.
+            keys: None: all keys.
+            encoded: The bytes for each protocol, if other clients get the same invalidation.
+        """
+        tracking = client.tracking
+        assert tracking is not None, "only such clients are in the table"
+        receiver = self._find_client(tracking.redirect) if tracking.redirect else client
+        if receiver is None:
+            tracking.broken = True
+            if client.protocol == RESP3:
+                client.push(encode(Push([b"tracking-redir-broken", tracking.redirect]), RESP3))
+        elif receiver.protocol == RESP3 or (receiver is not client and self._subscribes(receiver)):
+            # A connection with RESP2 and without subscriptions would read the message as a reply.
+            protocol = receiver.protocol
+            data = encoded.get(protocol) if encoded is not None else None
+            if data is None:
+                words = [b"invalidate", keys] if protocol == RESP3 else [b"message", CHANNEL, keys]
+                data = encode(Push(words), protocol)
+                if encoded is not None:
+                    encoded[protocol] = data
+            receiver.push(data)
+
+
+def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:
+    """Return the prefixes of a client in broadcast mode. Without a prefix it hears of all keys."""
+    return (tracking.prefixes or (b"",)) if tracking is not None and tracking.broadcast else ()
+
+
+def _are_own(tracking: Tracking, revisions: list[int]) -> bool:
+    return tracking.no_loop and all(any(each in own for own in tracking.own) for each in revisions)

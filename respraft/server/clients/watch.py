@@ -1,0 +1,131 @@
+"""WATCH for absent keys: tell a connection when something happens to such a key.
+
+For other keys, EXEC compares revisions (`multi.py`).
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
+from respraft.node.interface import EffectReceiver
+from respraft.server.clients.multi import Watch
+from respraft.server.runtime.effect_queue import EffectQueue
+
+STEPS_MAX: Final = 20_000
+"""Steps for following keys through SWAPDB and FLUSHDB in one call. If more are needed, EXEC fails
+for the connections concerned."""
+
+_REMOVALS: Final = frozenset(["del", "expired", "rename_from", "move_from"])
+"""Events after which the key is absent."""
+
+
+class _Absence:
+    """One connection watches an absent key."""
+
+    __slots__ = ("database", "holders", "index", "watch")
+
+    def __init__(self, watch: Watch, database: int, index: int) -> None:
+        self.watch = watch
+        self.database = database
+        self.index = index
+        """The key was absent after this log entry."""
+        self.holders: set[int] = set()
+        """The databases that have a key of this name. SWAPDB can bring it from there."""
+
+
+class AbsentKeys(EffectReceiver):
+    """The absent keys that connections of this node watch."""
+
+    def __init__(self, effects: EffectQueue, holders_of: Callable[[bytes], set[int]]) -> None:
+        """Begin without keys. Effects are only collected while there are some.
+
+        Args:
+            effects: Of this node.
+            holders_of: Returns the databases that have a key of some name now.
+        """
+        self._effects = effects
+        self._holders_of = holders_of
+        self._by_key: dict[bytes, dict[tuple[Watch, int], _Absence]] = {}
+        self._held: dict[_Absence, None] = {}  # Those that have holders, and may still succeed.
+        self._swapping: KeyEffect | None = None  # The first of the two effects of SWAPDB.
+
+    def add(self, watch: Watch, database: int, key: bytes, index: int) -> None:
+        """Note that a connection watches an absent key.
+
+        Args:
+            watch: The connection's. Its `changed` becomes true when something happens to the key.
+            database: Of the key.
+            key: WATCH has not found it.
+            index: The last applied log entry. Its effects and earlier ones do not count.
+        """
+        if not self._by_key:
+            self._effects.listen(self, ALL_EFFECTS)
+        absences = self._by_key.setdefault(key, {})
+        if (watch, database) not in absences:
+            absences[watch, database] = absence = _Absence(watch, database, index)
+            self._set_holders(absence, self._holders_of(key))
+
+    def remove(self, watch: Watch) -> None:
+        """Forget the keys of a connection."""
+        if not self._by_key:
+            return
+        for (database, key), revision in watch.revisions.items():
+            absences = self._by_key.get(key)
+            if not revision and absences is not None:
+                self._held.pop(absences.pop((watch, database)), None)
+                if not absences:
+                    del self._by_key[key]
+        if not self._by_key:
+            self._effects.listen(self, 0)
+
+    def on_effects(self, effects: Sequence[KeyEffect]) -> None:
+        """Mark the connections that watch a key which has come, by a write or by SWAPDB."""
+        steps = 0
+        for effect in effects:
+            if effect.kind == DATABASE_CHANGED:
+                steps += len(self._held)
+                if steps > STEPS_MAX:
+                    for absence in list(self._held):
+                        self._set_holders(absence, {absence.database})
+                self._database_changed(effect)
+            # Only a key that has come can lose fields. Otherwise the hash had expired before WATCH.
+            elif effect.key in self._by_key and effect.event != "hexpired":
+                self._key_changed(effect)
+
+    def on_effects_missed(self) -> None:
+        """Mark all connections, because any key may have come and gone."""
+        self._swapping = None
+        for absences in self._by_key.values():
+            for watch, _ in absences:
+                watch.changed = True
+
+    def _key_changed(self, effect: KeyEffect) -> None:
+        change = set.difference if effect.event in _REMOVALS else set.union
+        for absence in self._by_key[effect.key].values():
+            if effect.revision >> PLACE_BITS > absence.index:
+                self._set_holders(absence, change(absence.holders, {effect.database}))
+
+    def _database_changed(self, effect: KeyEffect) -> None:
+        first, self._swapping = self._swapping, None
+        if effect.event != "swapdb":
+            moves: dict[int, int | None] = {effect.database: None}
+        elif first is None or first.revision != effect.revision:
+            self._swapping = effect
+            return
+        else:
+            moves = {first.database: effect.database, effect.database: first.database}
+        for absence in list(self._held):
+            if effect.revision >> PLACE_BITS > absence.index:
+                moved = [moves.get(holder, holder) for holder in absence.holders]
+                self._set_holders(absence, {holder for holder in moved if holder is not None})
+
+    def _set_holders(self, absence: _Absence, holders: set[int]) -> None:
+        """Note where a key is. If it is in the watched database, it has come."""
+        absence.holders = holders
+        if absence.database in holders:
+            absence.watch.changed = True
+        if holders and not absence.watch.changed:
+            self._held[absence] = None
+        else:
+            self._held.pop(absence, None)

@@ -1,0 +1,92 @@
+"""Lets the leader tell a follower of a commit at once if clients of the follower wait for its effects.
+
+Usually a follower learns of a commit with the next entries, or after a tick (`raft/leader.py`). Its
+subscribers and waiting clients would then be up to 10 ms late. So a follower tells the leader which kinds of
+effects its clients wait for. When the leader has applied an entry with such an effect, it reports the commit.
+
+The follower repeats this every second, and the leader forgets what is not repeated. So a change of
+leader needs no special care. This module only shortens a delay. No effect is lost without it.
+"""
+
+import struct
+from collections.abc import Callable, Sequence
+from functools import reduce
+from operator import or_
+from typing import Final
+
+from respraft.engine.effect_types import Effect
+from respraft.node.interface import EffectReceiver, NoticeReceiver
+from respraft.raft.message import NOBODY, NodeId
+from respraft.server.runtime.effect_queue import EffectQueue
+
+_KINDS: Final = struct.Struct("<I")
+
+
+class Interests(EffectReceiver, NoticeReceiver):
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        effects: EffectQueue,
+        *,
+        tell: Callable[[NodeId, bytes], None],
+        other_leader: Callable[[], NodeId],
+        report_commit: Callable[[NodeId], None],
+    ) -> None:
+        """Begin without interests.
+
+        Args:
+            effects: Knows what the clients of this node wait for.
+            tell: Sends a notice to the same object of another node.
+            other_leader: Returns the leader. NOBODY: there is none, or this node leads.
+            report_commit: Lets this node tell a follower of all commits so far.
+        """
+        self._effects = effects
+        self._tell = tell
+        self._other_leader = other_leader
+        self._report_commit = report_commit
+        self._told = 0  # The kinds that the leader was told since the last tick.
+        self._followers: dict[NodeId, int] = {}  # The kinds that each one waits for.
+        self._repeated: dict[NodeId, int] = {}  # Those that were told since the last tick.
+        effects.on_awaited = self._tell_leader
+
+    def tick(self) -> None:
+        """Repeat the interests of this node, and forget those that followers have not repeated."""
+        self._told = 0
+        self._tell_leader(self._effects.awaited)
+        self._followers, self._repeated = self._repeated, {}
+        self._listen()
+
+    def on_notice(self, sender: NodeId, data: bytes) -> None:
+        """Take the interests of a follower."""
+        if len(data) != _KINDS.size:
+            raise ValueError(f"it has {len(data)} bytes instead of {_KINDS.size}")
+        [kinds] = _KINDS.unpack(data)
+        self._repeated[sender] = self._repeated.get(sender, 0) | kinds
+        self._followers[sender] = self._followers.get(sender, 0) | kinds
+        self._listen()
+        self._report_commit(sender)  # An effect may have come before this notice.
+
+    def link_up(self, peer: NodeId) -> None:
+        """Do nothing: the next tick tells the leader."""
+
+    def link_down(self, peer: NodeId) -> None:
+        """Do nothing: the next ticks forget the node."""
+
+    def on_effects(self, effects: Sequence[Effect]) -> None:
+        """Report the commit to the followers that wait for one of these effects."""
+        kinds = reduce(or_, {effect.kind for effect in effects})
+        for follower, awaited in self._followers.items():
+            if awaited & kinds:
+                self._report_commit(follower)
+
+    def on_effects_missed(self) -> None:
+        """Do nothing: the followers learn of the commits after a tick."""
+
+    def _tell_leader(self, kinds: int) -> None:
+        if kinds & ~self._told and (leader := self._other_leader()) != NOBODY:
+            self._told |= kinds
+            self._tell(leader, _KINDS.pack(self._told))
+
+    def _listen(self) -> None:
+        self._effects.listen(self, reduce(or_, self._followers.values(), 0))

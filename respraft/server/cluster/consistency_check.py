@@ -1,0 +1,415 @@
+"""Compares the state of all nodes in the background, and replaces a state that is wrong.
+
+    leader      proposes a log entry, every `storage.compare_interval_s`
+    each node   applies the entry, and takes all rows of its state as they are after it
+                computes a digest of them on a thread, slowly (`Digests`)
+                tells the digest to the other nodes
+                judges when it has enough digests (`judge`)
+
+All nodes execute the same entries, so their rows are the same. Causes of a difference are a flipped bit in
+memory or on the disk, a changed file, or a defect of respraft.
+
+If a majority of the voters has one digest and this node has another, the state of this node is wrong. The
+node then serves no clients, and asks the leader for a snapshot, which replaces the state. The log stays,
+because it has checksums of its own. If no majority has the same digest, no node can know which state is
+right. Then nothing is replaced, and an operator must decide.
+"""
+
+import asyncio
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping
+from concurrent.futures import Future
+from hashlib import blake2b
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import Meta
+
+from respraft import version as build
+from respraft.node.interface import NoticeReceiver
+from respraft.node.node import ConsensusNode
+from respraft.node.startup import KEY_OF_FORMAT
+from respraft.raft.message import NOBODY, Index, NodeId
+from respraft.server.stats import metrics
+from respraft.storage.interface import StorageFailed
+from respraft.storage.state_directory import is_marked_wrong, mark_wrong, unmark_wrong
+
+# Computes the digest of a whole state on a thread that uses little processor time.
+
+
+ROWS_AT_ONCE: Final = 256
+BYTES_AT_ONCE: Final = 1 << 20
+"""Maximum size of a step, after which the thread pauses. With small rows, a step takes 0.3 ms. The event loop
+waits during this time, because Python runs one thread at a time."""
+
+PAUSE: Final = 19
+"""Length of a pause, as a multiple of the step before it. With 19, the thread uses a twentieth of the time of
+one processor and of the disk."""
+
+DIGEST_BYTES: Final = 16
+
+UNREADABLE: Final = b"unreadable"
+"""Used in place of a digest if the rows cannot be read. It differs from every digest."""
+
+
+class Digests:
+    """One thread, and one state at a time. See the module's docstring."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, computed: Callable[[Index, bytes], None], pause: int = PAUSE
+    ) -> None:
+        """Begin without a thread. `computed` gets each digest on the loop."""
+        self._loop = loop
+        self._computed = computed
+        self._pause = pause
+        self._thread: threading.Thread | None = None
+        self._closing = threading.Event()
+
+    @property
+    def busy(self) -> bool:
+        """Whether a digest is being computed."""
+        return self._thread is not None
+
+    def begin(self, index: Index, rows: Future[Iterator[tuple[bytes, bytes]]]) -> None:
+        """Compute the digest of a state. `index` is its last entry."""
+        assert self._thread is None, "one state at a time"
+        self._thread = threading.Thread(
+            target=self._run, args=(index, rows), name="respraft-digest", daemon=True
+        )
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the thread, and report nothing more."""
+        self._closing.set()
+        if self._thread is not None:
+            self._thread.join()
+
+    def _run(self, index: Index, rows: Future[Iterator[tuple[bytes, bytes]]]) -> None:
+        try:
+            digest = self._digest(rows.result())
+        except StorageFailed:
+            digest = UNREADABLE
+        if not self._closing.is_set():
+            with contextlib.suppress(RuntimeError):  # The event loop is closed.
+                self._loop.call_soon_threadsafe(self._done, index, digest)
+
+    def _done(self, index: Index, digest: bytes) -> None:
+        self._thread = None
+        if not self._closing.is_set():
+            self._computed(index, digest)
+
+    def _digest(self, rows: Iterator[tuple[bytes, bytes]]) -> bytes:
+        digest = blake2b(digest_size=DIGEST_BYTES)
+        more = True
+        while more and not self._closing.is_set():
+            begin_s = time.perf_counter()
+            more = _add(digest, rows)
+            self._closing.wait(self._pause * (time.perf_counter() - begin_s))
+        return digest.digest()
+
+
+def _add(digest: blake2b, rows: Iterator[tuple[bytes, bytes]]) -> bool:
+    """Add the next rows to a digest. Return False if there are no more."""
+    parts: list[bytes] = []
+    size = 0
+    for key, value in rows:
+        if key != KEY_OF_FORMAT:  # A node writes it at its first start, and not because of a log entry.
+            parts += b"%d %d " % (len(key), len(value)), key, value
+            size += len(value)
+        if len(parts) >= 3 * ROWS_AT_ONCE or size >= BYTES_AT_ONCE:
+            break
+    digest.update(b"".join(parts))
+    return bool(parts)
+
+
+CHECK_S: Final = 1.0
+"""How often a node looks whether a comparison is due, or asks for a snapshot again."""
+
+KEPT: Final = 4
+"""Comparisons whose digests are kept. The digest of a slow node comes late."""
+
+VERSION_CHARACTERS_MAX: Final = 100
+
+WANTED: Final = b""
+"""A notice that asks the leader for a snapshot. All other notices have a digest."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class Told(msgspec.Struct, array_like=True, frozen=True):
+    """A node's digest, as it tells it to others."""
+
+    version: Annotated[str, Meta(max_length=VERSION_CHARACTERS_MAX)]
+    """Of respraft. Another version may write other rows for the same data, so they are not compared."""
+    index: Index
+    """The last entry that the state contains."""
+    digest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)]
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(Told).decode
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """What the digests of one comparison show."""
+
+    wrong: tuple[NodeId, ...] = ()
+    """Nodes whose state differs from that of a majority."""
+    undecided: bool = False
+    """There are different states, and no majority has the same one."""
+    complete: bool = False
+    """More digests would change nothing."""
+
+
+def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: bool = False) -> Verdict:
+    """Compare the digests of the nodes that have told theirs.
+
+    Args:
+        digests: By node. Learners may be among them.
+        voters: Whose majority decides.
+        last: No more digests are expected.
+    """
+    votes = [digests[node_id] for node_id in voters if node_id in digests]
+    # Nodes that cannot read their rows do not agree on anything.
+    common = max(sorted({*votes} - {UNREADABLE}), key=votes.count, default=b"")
+    complete = last or len(votes) == len(voters)
+    if votes.count(common) * 2 > len(voters):
+        wrong = tuple(sorted(node_id for node_id, digest in digests.items() if digest != common))
+        return Verdict(wrong, complete=complete)
+    different = len(set(votes)) > 1 or UNREADABLE in votes
+    return Verdict(undecided=complete and different, complete=complete)
+
+
+def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeId:
+    """Return the node to which a leader with a wrong state hands over; NOBODY: the best voter.
+
+    The best voter may have a wrong state, too, and would hand back. So after that, each voter gets its turn.
+
+    Args:
+        node_id: The leader.
+        voters: All voters.
+        failed: How often the leader has handed over since its state is wrong.
+    """
+    others = sorted(set(voters) - {node_id}, key=lambda other: (other < node_id, other))
+    return others[(failed - 1) % len(others)] if failed and others else NOBODY
+
+
+class Comparing(NoticeReceiver):
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        *,
+        tell: Callable[[NodeId, bytes], None],
+        scan: Callable[[], Future[Iterator[tuple[bytes, bytes]]]],
+    ) -> None:
+        """Compare whenever an entry asks for it. `run` does the rest.
+
+        Args:
+            node: This node.
+            tell: Sends a notice to the same object of another node.
+            scan: Begins to read all rows of the state.
+        """
+        self._node = node
+        self._tell = tell
+        self._scan = scan
+        self._loop = asyncio.get_running_loop()
+        self._compared_s = self._loop.time()  # When the last comparison began.
+        self._digests = Digests(self._loop, self._computed)
+        self._told: dict[Index, dict[NodeId, bytes]] = {}  # Only comparisons with a digest of this node.
+        self._early: dict[NodeId, dict[Index, bytes]] = {}  # Digests that other nodes had before this one.
+        self._reported: dict[Index, set[NodeId]] = {}  # Nodes whose difference is in the log.
+        self._judged: Index = 0  # The newest comparison that needs no more digests.
+        self._connected: set[NodeId] = set()
+        self.undecided = False
+        """The last comparison has found different states, and no majority has the same one."""
+        node.replica.snapshots.compare(self._compare)
+
+    async def run(self) -> None:
+        """Begin comparisons, and replace a wrong state, until the task is cancelled."""
+        self._remember()
+        handed_over = 0
+        while True:
+            self._keep_only_state()
+            state = self._node.replica.status()
+            if not state.state_is_wrong:
+                handed_over = 0
+                self._begin_if_due()
+            elif state.raft.leader == self._node.node_id:
+                await self._node.hand_over(successor(self._node.node_id, self._voters(), handed_over))
+                handed_over += 1
+            elif state.raft.leader != NOBODY and not self._node.states.installing:
+                self._tell(state.raft.leader, WANTED)
+            await asyncio.sleep(CHECK_S)
+            if state.state_is_wrong and not self._node.replica.status().state_is_wrong:
+                unmark_wrong(self._node.config.node.data_dir)
+                _log.warning("this node has copied the data of the leader, because its own data was wrong")
+
+    def replace_state(self) -> None:
+        """Serve no clients until a snapshot has replaced the state of this node, also after a restart."""
+        self._give_up_state()  # First, because the disk may be faulty.
+        with contextlib.suppress(OSError):  # After a restart, the next comparison finds it again.
+            mark_wrong(self._node.config.node.data_dir)
+
+    def close(self) -> None:
+        """Stop the thread."""
+        self._digests.close()
+
+    # -- NoticeReceiver ------------------------------------------------------------------------------
+
+    def link_up(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`. If a digest is lost, the next comparison has another one."""
+        self._connected.add(peer)
+
+    def link_down(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`. The digest of a node stays what it was."""
+        self._connected.discard(peer)
+
+    def on_notice(self, sender: NodeId, data: bytes) -> None:
+        """Take the digest of another node, or send it a snapshot. Raises ValueError if it makes no sense."""
+        if data == WANTED:
+            state = self._node.replica.status()
+            if state.raft.leader == self._node.node_id and not state.state_is_wrong:
+                self._node.states.send(sender)
+            return
+        try:
+            told = _decode(data)
+        except msgspec.DecodeError as error:
+            raise ValueError(str(error)) from error
+        if told.version != build.VERSION or not self._voters():
+            return
+        if told.index in self._told:
+            self._told[told.index][sender] = told.digest
+            self._judge(told.index)
+        elif not self._told or told.index > max(self._told):
+            early = self._early.setdefault(sender, {})
+            early[told.index] = told.digest
+            if len(early) > KEPT:
+                del early[next(iter(early))]
+
+    # -- Private -------------------------------------------------------------------------------------
+
+    def _remember(self) -> None:
+        """Continue to wait for another state if an earlier process has found this one wrong."""
+        if is_marked_wrong(self._node.config.node.data_dir):
+            self._give_up_state()
+            self._keep_only_state()
+
+    def _keep_only_state(self) -> None:
+        """Serve clients with a wrong state if there is no other voter that could send a right one."""
+        node = self._node
+        if (
+            node.replica.status().state_is_wrong
+            and self._voters() == (node.node_id,)
+            and not node.states.installing
+        ):
+            _log.error(
+                "part of the data of this node may be wrong, but there is no other voter from which it could "
+                "copy the data. Compare important keys with a backup"
+            )
+            node.driver.wake()
+            node.replica.snapshots.keep_state()
+            unmark_wrong(node.config.node.data_dir)
+
+    def _voters(self) -> Collection[NodeId]:
+        configuration = self._node.replica.status().raft.configuration
+        return configuration.voters() if configuration is not None else ()
+
+    def _begin_if_due(self) -> None:
+        interval_s = self._node.config.storage.compare_interval_s
+        if interval_s and not self._digests.busy and self._loop.time() - self._compared_s >= interval_s:
+            self._node.driver.wake()
+            self._node.replica.snapshots.propose_comparison()
+
+    def _compare(self, index: Index) -> None:
+        """Compute the digest of the present state. `index` is its last entry."""
+        self._compared_s = self._loop.time()
+        if not self._digests.busy:  # Otherwise this node is slow, and leaves out one comparison.
+            self._digests.begin(index, self._scan())
+
+    def _is_replaced(self, index: Index) -> bool:
+        """Return whether another state has replaced the one that this node had after entry `index`."""
+        return index <= self._node.replica.snapshots.installed_index
+
+    def _computed(self, index: Index, digest: bytes) -> None:
+        if self._is_replaced(index):
+            return
+        node_id = self._node.node_id
+        notice = _encode(Told(build.VERSION, index, digest))
+        configuration = self._node.replica.status().raft.configuration
+        for peer in configuration.peers_of(node_id) if configuration is not None else ():
+            self._tell(peer, notice)
+        self._end_earlier()
+        self._told[index] = {node_id: digest}
+        for sender, early in self._early.items():
+            if index in early:
+                self._told[index][sender] = early[index]
+            self._early[sender] = {later: digest for later, digest in early.items() if later > index}
+        self._judge(index)
+
+    def _end_earlier(self) -> None:
+        """Judge earlier comparisons without the digests that are missing, because a new one begins.
+
+        A connected node is only slow, or has left out a comparison. So its digests must be missing KEPT times
+        until this node says that there is no majority.
+        """
+        voters = self._voters()
+        earlier = sorted(self._told)
+        for index in earlier:
+            verdict = judge(self._told[index], voters, last=True)
+            may_change = self._connected.intersection(voters) - self._told[index].keys()
+            forgotten = index in earlier[: 1 - KEPT]
+            if index > self._judged and (forgotten or not (verdict.undecided and may_change)):
+                self._conclude(index, verdict)
+            if forgotten:
+                del self._told[index]
+                self._reported.pop(index, None)
+
+    def _judge(self, index: Index) -> None:
+        self._conclude(index, judge(self._told[index], self._voters()))
+
+    def _conclude(self, index: Index, verdict: Verdict) -> None:
+        reported = self._reported.setdefault(index, set())
+        news = [node_id for node_id in verdict.wrong if node_id not in reported]
+        if verdict.undecided and NOBODY not in reported:
+            news = [NOBODY]
+            _log.critical(
+                "the nodes have different data after entry %d, and no majority has the same. No node can "
+                'know which data is right. See "When nodes have different data" in docs/operating.md',
+                index,
+            )
+        reported.update(news)
+        if news:
+            metrics.STATES_DIFFERENT.inc()
+        elif verdict.complete and not reported:
+            metrics.STATES_SAME.inc()
+            reported.add(self._node.node_id)
+        if verdict.complete and index >= self._judged:
+            self._judged, self.undecided = index, verdict.undecided
+        for node_id in news:
+            self._report(node_id, index)
+
+    def _report(self, node_id: NodeId, index: Index) -> None:
+        is_own = node_id == self._node.node_id
+        if node_id == NOBODY or (is_own and self._is_replaced(index)):  # Then a digest came late.
+            return
+        name = "this node" if is_own else f"node {node_id}"
+        if self._told[index][node_id] == UNREADABLE:
+            finding = f"{name} cannot read its data for the comparison after entry {index}. Check its disk"
+        else:
+            finding = (
+                f"the data of {name} differs from that of the majority after entry {index}. The cause is the "
+                "memory or the disk of its host, or a defect of respraft"
+            )
+        level = logging.CRITICAL if is_own else logging.ERROR
+        _log.log(level, "%s. It serves no clients until it has copied the data of the leader", finding)
+        if is_own:
+            self.replace_state()
+
+    def _give_up_state(self) -> None:
+        self._node.driver.wake()
+        self._node.replica.give_up_state()

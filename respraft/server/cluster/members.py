@@ -1,0 +1,220 @@
+"""Carry out RAFT.CLUSTER and RAFT.NODE: create or join a cluster, and change its members.
+
+Most methods return a `Deferred` reply, which always gets a value: when the change is complete, or when it has
+failed.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Coroutine
+from typing import Any, Final
+
+from respraft.node.node import ConsensusNode
+from respraft.peer.identify import NodeNotFound
+from respraft.raft.message import NOBODY, NodeId
+from respraft.raft.ready import NotLeader, TransferRefused
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.conf_change import Action, MoveMember
+from respraft.replica.reconfiguration import ChangeDone
+from respraft.resp.errors import ReplyError, no_leader
+from respraft.resp.replies import OK, Reply, SimpleString
+from respraft.server.cluster.join import Joining, found
+from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, login_of
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.refusals import change_error, refusal_error
+
+CHANGE_TIMEOUT_MS: Final = 15_000.0
+"""How long to wait for a change of members. After that, the reply says that the outcome is unknown. A change
+takes a few round trips, and the time to connect to new nodes."""
+
+INVITATION_S: Final = 60.0
+"""How long to wait for a node that was asked to join. If it needs longer to catch up, it continues by
+itself."""
+
+LOOK_S: Final = 2.0
+"""How long to wait for the status of a node at its new address."""
+
+_log: Final = logging.getLogger("respraft.server")
+
+
+class ChangeClient:
+    """The `NodeClient` that waits for one change of members."""
+
+    def __init__(self, then: Callable[[ChangeDone], Reply]) -> None:
+        """`then` makes the reply when the change is complete."""
+        self.reply = Deferred()
+        self._then = then
+
+    def answer(self, answer: Answer) -> None:
+        """Take the result of the change."""
+        if answer.refusal is not None:
+            self.reply.resolve(_refused(answer.refusal))
+            return
+        done = answer.replies[0]
+        assert isinstance(done, ChangeDone)
+        self.reply.resolve(change_error(done) if done.code else self._then(done))
+
+    def abort(self) -> None:
+        """Answer with an error, because `answer` raised one."""
+        self.reply.resolve(ReplyError("ERR", "internal error"))
+
+
+class _TransferReply:
+    """Waits for the end of a leadership transfer, and replies to the client."""
+
+    def __init__(self) -> None:
+        self.reply = Deferred()
+
+    def answer(self, answer: Answer) -> None:
+        """Take the result."""
+        failed = answer.refusal is not None
+        self.reply.resolve(ReplyError("ERR", "transfer timed out") if failed else OK)
+
+    def abort(self) -> None:
+        """Do nothing. `answer` has raised an error, because the connection of the client is broken."""
+
+
+def transfer_leadership(node: ConsensusNode[Any], to: NodeId) -> Deferred:
+    """Let another node lead. See `ServerView.transfer_leadership`."""
+    waiting = _TransferReply()
+    try:
+        node.ask_for_transfer(to, waiting)
+    except NotLeader:
+        raise no_leader() from None
+    except TransferRefused as refusal:
+        raise ReplyError("ERR", str(refusal)) from None
+    return waiting.reply
+
+
+class Cluster:
+    """The `ClusterView` of one node, which the LOCAL commands use."""
+
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        """Use the running event loop."""
+        self._node = node
+        self._login = login_of(node)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._joining = False
+
+    def found(self, cluster_id: str) -> Reply:
+        """Create a cluster with this node as its only member."""
+        if self._joining:
+            raise ReplyError("ERR", "this node is joining a cluster")
+        return SimpleString(f"OK {found(self._node, cluster_id)}")
+
+    def join(self, addresses: list[str], node_id: NodeId, *, voter: bool) -> Deferred:
+        """Join the cluster that one of `addresses` belongs to."""
+        if self._joining:
+            raise ReplyError("ERR", "this node is joining a cluster already")
+        joining = Joining(self._node, addresses, node_id=node_id, voter=voter)
+        self._joining = True
+
+        async def join() -> Reply:
+            try:
+                await joining.join()
+            finally:
+                self._joining = False
+            return OK
+
+        return self._later(join())
+
+    def change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
+        """Change the members of the cluster."""
+        if isinstance(action, MoveMember):
+            return self._later(self._move(action, then))
+        return self._change(action, then)
+
+    def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
+        """Ask the node at the client address `address` to join this cluster."""
+        return self._later(self._invite(address, node_id, voter=voter))
+
+    async def close(self) -> None:
+        """Cancel all requests that are in progress."""
+        for task in list(self._tasks):
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+    def _change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
+        client = ChangeClient(then)
+        refusal = self._node.change_members(action, client, CHANGE_TIMEOUT_MS)
+        if refusal is not None:
+            client.reply.resolve(_refused(refusal))
+        return client.reply
+
+    async def _move(self, action: MoveMember, then: Callable[[ChangeDone], Reply]) -> Reply:
+        """Check that the member answers at its new addresses, then store them. Other nodes could not reach it
+        at wrong addresses."""
+        configuration = self._node.replica.status().raft.configuration
+        if configuration is not None and configuration.member(action.id) is not None:
+            try:
+                await self._node.network.identify(action.id, action.peer)
+                if action.client:
+                    await self._look_for_clients(action.id, action.client)
+            except NodeNotFound as error:
+                raise ReplyError("ERR", f"invalid node address: {error}. Nothing was changed") from error
+        done = asyncio.get_running_loop().create_future()
+        self._change(action, then).when_resolved(done.set_result)
+        reply: Reply = await done
+        return reply
+
+    async def _look_for_clients(self, node_id: NodeId, address: str) -> None:
+        """Raise NodeNotFound unless node `node_id` of this cluster has the client address `address`."""
+        try:
+            reply = await ask(address, "RAFT.STATUS", timeout_s=LOOK_S, **self._login)
+            status = dict(zip(reply[::2], reply[1::2], strict=True))
+            there = (int(status[b"node_id"]), status[b"cluster_id"].decode())
+        except NoAnswer as error:
+            raise NodeNotFound(str(error)) from error
+        except (ReplyError, TypeError, ValueError, KeyError, AttributeError) as error:
+            raise NodeNotFound(f"{address}: this is not a respraft node") from error
+        if there != (node_id, self._node.cluster_id):
+            raise NodeNotFound(f"{address} belongs to node {there[0]} of cluster {there[1]!r}")
+
+    async def _invite(self, address: str, node_id: NodeId, *, voter: bool) -> Reply:
+        configuration = self._node.replica.status().raft.configuration
+        own = configuration.member(self._node.node_id) if configuration is not None else None
+        if own is None:
+            raise ReplyError("NOCLUSTER", "No Raft Cluster")
+        words = ["RAFT.CLUSTER", "JOIN", own.client]
+        words += ["ID", str(node_id)] if node_id != NOBODY else []
+        words += [] if voter else ["LEARNER"]
+        try:
+            await ask(address, *words, timeout_s=INVITATION_S, **self._login)
+            status = await ask(address, "RAFT.STATUS", timeout_s=INVITATION_S, **self._login)
+            return [int(status[status.index(b"node_id") + 1]), self._node.cluster_id.encode()]
+        except CannotConnect as error:
+            raise ReplyError("ERR", f"invalid node address: {error}") from error
+        except (NoAnswer, ValueError, AttributeError, TypeError) as error:
+            raise ReplyError("TIMEOUT", f"outcome unknown, see RAFT.NODE LIST: {error}") from error
+        except ReplyError as error:
+            raise ReplyError(error.code, f"{error.text} (answer of the node at {address})") from error
+
+    def _later(self, work: Coroutine[Any, Any, Reply]) -> Deferred:
+        reply = Deferred()
+
+        async def run() -> None:
+            try:
+                reply.resolve(await work)
+            except ReplyError as error:
+                reply.resolve(error)
+            except asyncio.CancelledError:
+                reply.resolve(ReplyError("ERR", "this node is stopping"))
+                raise
+            except Exception:
+                _log.exception("a request to change the members failed")
+                reply.resolve(ReplyError("ERR", "internal error; see the log of this node"))
+
+        task = asyncio.get_running_loop().create_task(run())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return reply
+
+
+def _refused(refusal: Refusal) -> ReplyError:
+    if refusal is Refusal.NO_LEADER:
+        return no_leader()
+    if refusal is Refusal.OUTCOME_UNKNOWN:
+        return ReplyError("TIMEOUT", "outcome unknown: the change may still happen; see RAFT.NODE LIST")
+    return refusal_error(refusal, no_cluster="No Raft Cluster")

@@ -1,0 +1,152 @@
+"""Send one command to another node's Redis port and return the reply.
+
+A node that joins a cluster asks its members this way, because it has no peer links yet (`join.py`). An
+operator types the address, so the program that answers may not be respraft. Therefore the size of a reply is
+limited.
+"""
+
+import asyncio
+import contextlib
+from typing import Any, Final
+
+from respraft.config import ConfigError
+from respraft.config import parse_address as parse
+from respraft.net.tls import Outgoing
+from respraft.node.node import ConsensusNode
+from respraft.resp.errors import ReplyError
+
+CONNECT_S: Final = 2.0
+"""How long to wait for the connection."""
+LINE_BYTES_MAX: Final = 64 << 10
+BULK_BYTES_MAX: Final = 1 << 20
+ELEMENTS_MAX: Final = 4096
+DEPTH_MAX: Final = 8
+
+_OTHER_PASSWORD: Final = (
+    "client.requirepass differs from that of the node at {address}; all nodes of a cluster need the same one"
+)
+_NOT_SERVED: Final = {
+    "NOAUTH": _OTHER_PASSWORD,
+    "WRONGPASS": _OTHER_PASSWORD,
+    "DENIED": "the node at {address} has no password, so it serves only its own machine; set "
+    "client.requirepass on all nodes",
+}
+"""Errors that mean that the other node refuses this one, by their code."""
+
+
+class NoAnswer(Exception):
+    """There was no usable reply. The command may have been executed."""
+
+
+class CannotConnect(NoAnswer):
+    """The other node cannot be reached, or it refuses this node. The command was not executed."""
+
+
+async def ask(address: str, *words: str, timeout_s: float, password: str, tls: Outgoing | None = None) -> Any:
+    """Send a command and return the reply: bytes, int, list or None. A simple string is returned as bytes.
+
+    Args:
+        address: The address for clients of the other node, host:port.
+        words: The command.
+        timeout_s: How long to wait for the reply.
+        password: `client.requirepass`, which is the same on all nodes of a cluster.
+        tls: How to connect; None: without TLS.
+
+    Raises:
+        CannotConnect: The command was not executed.
+        NoAnswer: There was no usable reply within `timeout_s`. The command may have been executed.
+        ReplyError: The reply is an error.
+    """
+    reader, writer = await _connect(address, tls or Outgoing())
+    try:
+        async with asyncio.timeout(timeout_s):
+            if password:
+                await _authenticate(address, reader, writer, password)
+            writer.write(_encode(words))
+            return await _read(reader, DEPTH_MAX)
+    except ReplyError as error:
+        if error.code not in _NOT_SERVED:
+            raise
+        raise CannotConnect(_NOT_SERVED[error.code].format(address=address)) from error
+    # TimeoutError is an OSError.
+    except (OSError, EOFError, ValueError, asyncio.LimitOverrunError) as error:
+        reason = "" if isinstance(error, EOFError) else str(error)
+        if isinstance(error, TimeoutError):
+            reason = f"no answer within {timeout_s:g} s"
+        raise NoAnswer(f"{address}: {reason or 'it closed the connection'}") from error
+    finally:
+        await _end(writer)
+
+
+def login_of(node: ConsensusNode[Any]) -> dict[str, Any]:
+    """Return the arguments `password` and `tls` with which a node asks other nodes of its cluster."""
+    client = node.config.client
+    return {"password": client.requirepass, "tls": Outgoing(client.tls, node.certificates)}
+
+
+async def _authenticate(
+    address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, password: str
+) -> None:
+    writer.write(_encode(("AUTH", password)))
+    try:
+        await _read(reader, DEPTH_MAX)
+    except ReplyError as error:
+        # A node without a password answers AUTH with ERR.
+        code = error.code if error.code in _NOT_SERVED else "WRONGPASS"
+        raise CannotConnect(_NOT_SERVED[code].format(address=address)) from error
+
+
+async def _end(writer: asyncio.StreamWriter) -> None:
+    """Close the connection at once."""
+    writer.transport.abort()
+    with contextlib.suppress(OSError):
+        await writer.wait_closed()
+
+
+async def _connect(address: str, tls: Outgoing) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    reason = ""
+    for context in tls.ways():
+        name = None if context is None else ""
+        try:
+            host, port = parse(address)
+            async with asyncio.timeout(CONNECT_S):
+                return await asyncio.open_connection(
+                    host, port, limit=LINE_BYTES_MAX, ssl=context, server_hostname=name
+                )
+        except ConfigError as error:
+            raise CannotConnect(str(error)) from error
+        except OSError as error:
+            reason = "no answer" if isinstance(error, TimeoutError) else error.strerror or str(error)
+    raise CannotConnect(f"cannot connect to {address}: {reason}")
+
+
+def _encode(words: tuple[str, ...]) -> bytes:
+    parts = [b"*%d\r\n" % len(words)]
+    for word in words:
+        data = word.encode()
+        parts.append(b"$%d\r\n%s\r\n" % (len(data), data))
+    return b"".join(parts)
+
+
+async def _read(reader: asyncio.StreamReader, depth: int) -> Any:
+    """Read one RESP2 reply. Raises ReplyError for an error reply, and ValueError for invalid data."""
+    line = await reader.readuntil(b"\r\n")
+    kind, rest = line[:1], line[1:-2]
+    if kind == b"+":
+        return rest
+    if kind == b"-":
+        code, _, text = rest.decode("utf-8", "replace").partition(" ")
+        raise ReplyError(code, text)
+    if kind == b":":
+        return int(rest)
+    if kind == b"$":
+        size = int(rest)
+        if not -1 <= size <= BULK_BYTES_MAX:
+            raise ValueError("the reply is too long")
+        return None if size < 0 else (await reader.readexactly(size + 2))[:-2]
+    if kind == b"*":
+        count = int(rest)
+        if not -1 <= count <= ELEMENTS_MAX or not depth:
+            raise ValueError("the reply is too long")
+        return None if count < 0 else [await _read(reader, depth - 1) for _ in range(count)]
+    raise ValueError("this is not a Redis server")

@@ -1,0 +1,191 @@
+"""How many other nodes have the writes that a client has sent. WAIT and WAITAOF ask this, and changes of the
+access rules wait for all nodes.
+
+A majority has every acknowledged write on disk, so for that many nodes the answer comes at once. For more,
+this node asks the others which log entry they have applied. It repeats the question until enough of them have
+the writes, or until the client's time is over.
+"""
+
+import asyncio
+import struct
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
+
+from respraft.node.interface import NoticeReceiver
+from respraft.raft.message import COUNT_MAX, Index, NodeId
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
+from respraft.server.runtime.deferred import Deferred
+
+ASK_MIN_S: Final = 0.002
+"""Pause between the first two questions. It doubles each time."""
+
+ASK_MAX_S: Final = 1.0
+"""The longest pause. A client may wait for ever, for example for a node that is down."""
+
+ALL_MS: Final = 1000
+"""How long to wait for all nodes. One may stand still, though its link is up."""
+
+_INDEX: Final = struct.Struct("<Q")
+
+
+class Loop(Protocol):
+    """The part of an event loop that is used here."""
+
+    def call_later(self, delay: float, callback: Callable[..., None], *args: object) -> asyncio.Handle: ...
+
+
+class _Wait:
+    """One client that waits."""
+
+    def __init__(self, index: Index, count: int | None, make_reply: Callable[[int], Reply]) -> None:
+        self.index = index
+        self.count = count  # None: all connected nodes, and they must have applied the writes.
+        self.make_reply = make_reply
+        self.reply = Deferred()
+        self.timer: asyncio.Handle | None = None
+
+
+class Copies(NoticeReceiver):
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        *,
+        tell: Callable[[NodeId, bytes], None],
+        applied_index: Callable[[], Index],
+        certain: Callable[[], int],
+    ) -> None:
+        """Begin without clients that wait.
+
+        Args:
+            loop: For timeouts, and for repeated questions.
+            tell: Sends a notice to the same object of another node.
+            applied_index: Returns the last entry that this node has applied.
+            certain: Returns how many other nodes have each acknowledged write.
+        """
+        self._loop = loop
+        self._tell = tell
+        self._applied_index = applied_index
+        self._certain = certain
+        self._positions: dict[NodeId, Index] = {}  # What the connected nodes have applied at least.
+        self._waits: dict[object, _Wait] = {}  # By client.
+        self._question: asyncio.Handle | None = None  # The next one.
+        self._pause_s = ASK_MIN_S  # Before the next question.
+
+    def __len__(self) -> int:
+        return len(self._waits)
+
+    def __contains__(self, client: object) -> bool:
+        return client in self._waits
+
+    def wait(
+        self, client: object, count: int, timeout_ms: int, make_reply: Callable[[int], Reply]
+    ) -> Reply | Deferred:
+        """Wait until `count` other nodes have everything that this node has applied.
+
+        Args:
+            client: The connection that waits.
+            count: Of nodes.
+            timeout_ms: 0: for ever.
+            make_reply: Gets the number of nodes that have the writes, and returns the reply.
+        """
+        return self._begin(client, _Wait(self._applied_index(), count, make_reply), timeout_ms)
+
+    def wait_for_all(self, reply: Reply) -> Reply | Deferred:
+        """Return a reply when all connected nodes have applied everything that this node has applied, or
+        after `ALL_MS`."""
+        wait = _Wait(self._applied_index(), None, lambda _count: reply)
+        return self._begin(object(), wait, ALL_MS)  # Nothing can unblock it.
+
+    def unblock(self, client: object, error: ReplyError | None) -> bool:
+        """End the wait of a client. Return whether it waits. See `ServerView.unblock`."""
+        waits = client in self._waits
+        if waits:
+            self._finish(client, error)
+        return waits
+
+    def leave(self, client: object) -> None:
+        """Forget a client that has disconnected."""
+        self.unblock(client, None)
+
+    def close(self) -> None:
+        """End all waits, because this node stops."""
+        for client in list(self._waits):
+            self._finish(client)
+
+    # -- NoticeReceiver ------------------------------------------------------------------------------
+
+    def link_up(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`."""
+        self._positions[peer] = 0
+
+    def link_down(self, peer: NodeId) -> None:
+        """See `NoticeReceiver`."""
+        self._positions.pop(peer, None)
+
+    def on_notice(self, sender: NodeId, data: bytes) -> None:
+        """Answer the question of another node, or take its answer."""
+        if not data:
+            self._tell(sender, _INDEX.pack(self._applied_index()))
+            return
+        if len(data) != _INDEX.size:
+            raise ValueError("it has no log index")
+        [index] = _INDEX.unpack(data)
+        if index > COUNT_MAX:
+            raise ValueError(f"it has log index {index}")
+        if sender in self._positions:
+            self._positions[sender] = index
+        certain = self._certain()
+        for client in [client for client, wait in self._waits.items() if self._is_over(wait, certain)]:
+            self._finish(client)
+
+    # -- Private -------------------------------------------------------------------------------------
+
+    def _begin(self, client: object, wait: _Wait, timeout_ms: int) -> Reply | Deferred:
+        if self._is_over(wait, self._certain()):
+            return wait.make_reply(self._count(wait))
+        self._waits[client] = wait
+        if timeout_ms:
+            wait.timer = self._loop.call_later(timeout_ms / 1000, self._finish, client)
+        if self._question is None or self._pause_s > ASK_MIN_S:  # Otherwise the next question comes soon.
+            if self._question is not None:
+                self._question.cancel()
+            self._ask(ASK_MIN_S)
+        return wait.reply
+
+    def _is_over(self, wait: _Wait, certain: int) -> bool:
+        if wait.count is None:
+            return all(position >= wait.index for position in self._positions.values())
+        if wait.count <= certain:
+            return True
+        return wait.count <= len(self._positions) and self._have(wait) >= wait.count
+
+    def _have(self, wait: _Wait) -> int:
+        return sum([position >= wait.index for position in self._positions.values()])
+
+    def _count(self, wait: _Wait) -> int:
+        """Return how many other nodes have what a client waits for."""
+        return max(self._have(wait), self._certain())
+
+    def _ask(self, pause_s: float) -> None:
+        self._question = None
+        if self._waits:
+            for peer in self._positions:
+                self._tell(peer, b"")
+            self._pause_s = pause_s
+            self._question = self._loop.call_later(pause_s, self._ask, min(2 * pause_s, ASK_MAX_S))
+
+    def _finish(self, client: object, error: ReplyError | None = None) -> None:
+        wait = self._waits.pop(client)
+        if wait.timer is not None:
+            wait.timer.cancel()
+        wait.reply.resolve(wait.make_reply(self._count(wait)) if error is None else error)
+
+
+def certain_copies(voters: Iterable[NodeId], node_id: NodeId) -> int:
+    """Return how many other nodes have each acknowledged write: a majority of the voters, with or without
+    this node."""
+    voters = list(voters)
+    return len(voters) // 2 + (node_id not in voters) if voters else 0

@@ -1,0 +1,1 @@
+"""Local commands, which run on one node: CLIENT, CONFIG, INFO, RAFT.*, SENTINEL. `table.py` lists them."""

@@ -1,0 +1,292 @@
+"""ACL: users and what they may do. `engine/acl.py` has the rules."""
+
+import logging
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from respraft.engine.acl import (
+    CATEGORIES,
+    RULES_LEVEL,
+    User,
+    all_categories,
+    changed,
+    has_spaces,
+    hash_of,
+    load_user,
+    stored_form,
+)
+from respraft.engine.acl_users import DEFAULT
+from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
+from respraft.engine.documentation import help_reply
+from respraft.engine.numbers import parse_int64
+from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
+from respraft.resp.replies import OK, Reply
+from respraft.server.clients.auth import LogEntry
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.storage.directory import new_file
+
+PASSWORD_BITS_MAX: Final = 4096
+
+LOG_SHOWN: Final = 10
+"""Entries that ACL LOG shows by default."""
+
+_FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
+
+_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
+_WRAPPER_WORDS: Final = 3
+"""These commands run the command that follows their first words."""
+
+_NO_FILE: Final = (
+    "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL "
+    "SETUSER command. All nodes keep them, also after a restart. To use a file, set client.acl_file"
+)
+
+_HELP: Final = (
+    "CAT [<category>]",
+    "    List all commands that belong to <category>, or all command categories",
+    "    when no category is specified.",
+    "DELUSER <username> [<username> ...]",
+    "    Delete a list of users.",
+    "DRYRUN <username> <command> [<arg> ...]",
+    "    Returns whether the user can execute the given command without executing the command.",
+    "GETUSER <username>",
+    "    Get the user's details.",
+    "GENPASS [<bits>]",
+    "    Generate a secure 256-bit user password. The optional `bits` argument can",
+    "    be used to specify a different size.",
+    "LIST",
+    "    Show users details in config file format.",
+    "LOAD",
+    "    Reload users from the ACL file.",
+    "LOG [<count> | RESET]",
+    "    Show the ACL log entries.",
+    "SAVE",
+    "    Save the current config to the ACL file.",
+    "SETUSER <username> <attribute> [<attribute> ...]",
+    "    Create or modify a user with the specified attributes.",
+    "USERS",
+    "    List all the registered usernames.",
+    "WHOAMI",
+    "    Return the current connection username.",
+)
+
+_log: Final = logging.getLogger("respraft.acl")
+
+
+@command("ACL|SETUSER", arity=-3, flags=_FLAGS)
+def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+    """Create a user, or change the rules of one."""
+    if has_spaces(args[2]):
+        raise ReplyError("ERR", "Usernames can't contain spaces or null characters")
+    return set_rules(server, args[2], args[3:])
+
+
+def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
+    """Return what changes the rules of a user on all nodes. Raise ReplyError if a rule is wrong."""
+    user = server.accounts.present(name) or User(name)
+    base = user.text()
+    stored_form(changed(load_user(name, base, level=server.accounts.level), rules, known_only=True))
+    command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
+    if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
+        return _change(server, [b"ACL", b"DELUSER", name], command)
+    return _change(server, command)
+
+
+@command("ACL|DELUSER", arity=-3, flags=_FLAGS)
+def deluser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
+    """Delete users, and close their connections. Return how many there were."""
+    if DEFAULT in args[2:]:
+        raise ReplyError("ERR", "The 'default' user cannot be removed")
+    return _change(server, [b"ACL", b"DELUSER", *args[2:]])
+
+
+@command("ACL|GETUSER", arity=3, flags=_FLAGS)
+def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return the rules of a user, or nil."""
+    user = server.accounts[args[2]]
+    if user is None:
+        return None
+    root, *others = [selector.describe() for selector in user.selectors]
+    passwords = [password.encode() for password in user.passwords]
+    flags = [flag.encode() for flag in user.flags()]
+    return {b"flags": flags, b"passwords": passwords, **root, b"selectors": others}
+
+
+@command("ACL|LIST", arity=2, flags=_FLAGS)
+def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the rules of all users."""
+    return [_line(user) for user in server.accounts.all()]
+
+
+@command("ACL|USERS", arity=2, flags=_FLAGS)
+def users(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the names of all users."""
+    return [user.name for user in server.accounts.all()]
+
+
+@command("ACL|WHOAMI", arity=2, flags=NO_SCRIPT | LOADING | STALE)
+def whoami(_server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Return the name of the connection's user."""
+    return client.user.name
+
+
+@command("ACL|CAT", arity=-2, flags=NO_SCRIPT | LOADING | STALE)
+def cat(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return all categories, or the commands of one."""
+    if len(args) > 3:
+        raise wrong_subcommand("ACL", args[1])
+    if len(args) == 2:
+        return [category.encode() for category in CATEGORIES]
+    category = args[2].decode("latin-1").lower()
+    if category not in CATEGORIES:
+        raise ReplyError("ERR", f"Unknown category '{quoted(args[2])}'")
+    return [name.encode() for name, found in all_categories().items() if category in found]
+
+
+@command("ACL|GENPASS", arity=-2, flags=NO_SCRIPT | LOADING | STALE)
+def genpass(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return a random password."""
+    if len(args) > 3:
+        raise wrong_subcommand("ACL", args[1])
+    bits = parse_int64(args[2]) if len(args) > 2 else 256
+    if not 0 < bits <= PASSWORD_BITS_MAX:
+        raise ReplyError(
+            "ERR",
+            "ACL GENPASS argument must be the number of bits for the output password, a positive number up "
+            f"to {PASSWORD_BITS_MAX}",
+        )
+    digits = (bits + 3) // 4
+    return secrets.token_hex((digits + 1) // 2)[:digits].encode()
+
+
+@command("ACL|DRYRUN", arity=-4, flags=_FLAGS)
+def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Tell whether a user may run a command."""
+    user = server.accounts[args[2]]
+    if user is None:
+        raise ReplyError("ERR", f"User '{quoted(args[2])}' not found")
+    words = args[3:]
+    if server.table.lookup(words[0]) is None:
+        raise ReplyError("ERR", f"Command '{quoted(words[0])}' not found")
+    definition = server.table.check(words)
+    if isinstance(definition, ReplyError):
+        raise definition
+    denial = server.accounts.denial(user, definition, words)
+    while denial is None and definition.name in _WRAPPERS:
+        words = words[_WRAPPER_WORDS:]
+        inner = server.table.check(words)
+        if not isinstance(inner, Definition):
+            break
+        definition, denial = inner, user.denial(inner, words)
+    if denial is None:
+        return OK
+    what = "run" if denial.reason == "command" else "access"
+    text = f"This user has no permissions to {what} the '{quoted(denial.object)}' {denial.reason}"
+    return text.encode()
+
+
+@command("ACL|LOG", arity=-2, flags=_FLAGS)
+def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return what this node has refused because of the rules, or forget it."""
+    if len(args) > 3:
+        raise wrong_subcommand("ACL", args[1])
+    entries = server.accounts.log
+    if len(args) > 2 and args[2].lower() == b"reset":
+        entries.clear()
+        return OK
+    count = max(0, parse_int64(args[2])) if len(args) > 2 else LOG_SHOWN
+    return [_entry(entry, server.now_ms) for entry in list(entries)[:count]]
+
+
+@command("ACL|SAVE", arity=2, flags=_FLAGS)
+def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Write all users to the ACL file of this node."""
+    path = _file(server)
+    everybody = server.accounts.all()
+    for user in everybody:
+        if _line(user).split() != _line(user).split(b" "):
+            raise ReplyError(
+                "ERR",
+                f"user '{quoted(user.name)}' has an empty name or white space in a rule, so ACL LOAD could "
+                "not read its line. Change or delete this user. Nothing was saved",
+            )
+    text = b"".join([_line(user) + b"\n" for user in everybody])
+    try:
+        with new_file(path) as file:
+            file.write(text)
+    except OSError as error:
+        _log.error("ACL SAVE cannot write %s: %s", path, error.strerror)
+        raise ReplyError(
+            "ERR",
+            "There was an error trying to save the ACLs. Please check the server logs for more information",
+        ) from None
+    return OK
+
+
+@command("ACL|LOAD", arity=2, flags=_FLAGS)
+def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
+    """Replace the users of the cluster by those in the ACL file of this node."""
+    path = _file(server)
+    try:
+        lines = path.read_bytes().splitlines()
+    except OSError as error:
+        raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
+    found: dict[bytes, bytes] = {}
+    level = max(server.accounts.level, RULES_LEVEL)
+    for number, line in enumerate(lines, 1):
+        words = line.split()
+        if not words or words[0].startswith(b"#"):
+            continue
+        place = f"{path}:{number}"
+        if words[0] != b"user" or len(words) < 2 or has_spaces(words[1]):
+            raise ReplyError("ERR", f"{place}: a line must begin with 'user' and a name. Nothing was changed")
+        if words[1] in found:
+            raise ReplyError("ERR", f"{place}: user '{quoted(words[1])}' is there twice. Nothing was changed")
+        try:
+            found[words[1]] = stored_form(changed(User(words[1], level=level), words[2:], known_only=True))
+        except ReplyError as error:
+            raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
+    return _change(server, [b"ACL", b"LOAD", *(word for pair in found.items() for word in pair)])
+
+
+@command("ACL|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("ACL", _HELP)
+
+
+def _change(server: ServerView, *commands: Args) -> Ask:
+    """Return what changes the rules. The client gets the reply when all connected nodes use the new ones."""
+    return Ask(lambda replies: server.when_all_know(replies[-1]), writes=commands)
+
+
+def _line(user: User) -> bytes:
+    return b"user %b %b" % (user.name, user.text())
+
+
+def _without_password(rule: bytes) -> bytes:
+    """Return a rule as it goes into the log: passwords must not be there."""
+    signs = {b">": "#", b"<": "!"}
+    sign = signs.get(rule[:1])
+    return rule if sign is None else (sign + hash_of(rule[1:])).encode()
+
+
+def _entry(entry: LogEntry, now_ms: float) -> dict[bytes, Any]:
+    return {
+        b"count": entry.count,
+        b"reason": entry.reason.encode(),
+        b"context": entry.context.encode(),
+        b"object": entry.object,
+        b"username": entry.user,
+        b"age-seconds": (now_ms - entry.updated_ms) / 1000,
+        b"client-info": entry.client.rstrip(),
+    }
+
+
+def _file(server: ServerView) -> Path:
+    path = server.node_config.client.acl_file
+    if not path:
+        raise ReplyError("ERR", _NO_FILE)
+    return Path(path)

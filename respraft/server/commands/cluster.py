@@ -1,0 +1,208 @@
+"""CLUSTER: clients in Cluster mode find the nodes.
+
+All slots belong to the leader, and the other nodes are its replicas. So clients in this mode send writes to
+the leader, may read from all nodes, and ask again when the leader has died. Any node would do, and none ever
+answers with MOVED.
+"""
+
+import hashlib
+from collections.abc import Callable
+from functools import wraps
+from typing import Any, Final
+
+from respraft.commands.cluster import SLOTS
+from respraft.config import parse_address
+from respraft.engine.definition import ADMIN, LOADING, STALE, Args, command
+from respraft.engine.documentation import help_reply
+from respraft.resp.errors import ReplyError, no_leader, quoted
+from respraft.resp.replies import Reply, Verbatim
+from respraft.server.commands.views import Ask, ClientView, ServerView
+from respraft.server.stats.status import MemberStatus, NodeStatus
+
+_HELP: Final = (
+    "COUNTKEYSINSLOT <slot>",
+    "    Return the number of keys in <slot>.",
+    "GETKEYSINSLOT <slot> <count>",
+    "    Return key names stored by current node in a slot.",
+    "INFO",
+    "    Return information about the cluster.",
+    "KEYSLOT <key>",
+    "    Return the hash slot for <key>.",
+    "LINKS",
+    "    Return information about all network links between this node and its peers.",
+    "    Output format is an array where each array element is a map containing attributes of a link",
+    "MYID",
+    "    Return the node id.",
+    "NODES",
+    "    Return cluster configuration seen by node. Output format:",
+    "    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
+    "REPLICAS <node-id>",
+    "    Return <node-id> replicas.",
+    "SLOTS",
+    "    Return information about slots range mappings. Each range is made of:",
+    "    start, end, master and replicas IP addresses, ports and ids",
+    "SHARDS",
+    "    Return information about slot range mappings and the nodes associated with them.",
+)
+
+
+def host_and_port(address: str) -> tuple[bytes, bytes]:
+    """Return both parts of a client address."""
+    host, port = parse_address(address)
+    return host.encode(), b"%d" % port
+
+
+def node_name(cluster_id: str, node_id: int) -> bytes:
+    """Return the name of a node as Redis Cluster has it: 40 hex digits."""
+    return hashlib.sha1(f"{cluster_id}/{node_id}".encode(), usedforsecurity=False).hexdigest().encode()
+
+
+def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply]) -> Callable[..., Ask]:
+    """Run the function of a command when it is certain who leads.
+
+    Clients ask for the leader just when it has died. So the command waits, as a read does. A node without a
+    majority answers with an error, and the client asks another node.
+    """
+
+    @wraps(function)
+    def ask(server: ServerView, client: ClientView, args: Args) -> Ask:
+        return Ask(lambda _replies: function(server, client, args))
+
+    return ask
+
+
+@command("CLUSTER|SLOTS", arity=2, flags=STALE)
+@with_certain_leader
+def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the slots with their nodes, the leader first. Leave out dead nodes, as Redis does."""
+    status = server.raft_status()
+    nodes = [
+        [host, int(port), node_name(status.cluster_id, member.id), []]
+        for member in _leader_first(status)
+        if member.connected or member.id == status.leader_id
+        for host, port in [host_and_port(member.client)]
+    ]
+    return [[0, SLOTS - 1, *nodes]]
+
+
+@command("CLUSTER|SHARDS", arity=2, flags=STALE)
+@with_certain_leader
+def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the slots and all nodes."""
+    status = server.raft_status()
+    return [{b"slots": [0, SLOTS - 1], b"nodes": [_node(status, member) for member in _leader_first(status)]}]
+
+
+@command("CLUSTER|NODES", arity=2, flags=STALE)
+def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return a line for each node."""
+    status = server.raft_status()
+    return Verbatim("txt", b"".join([_line(status, member) for member in _leader_first(status)]))
+
+
+@command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE)
+@command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE)
+def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return a line for each replica of a node."""
+    status = server.raft_status()
+    names = {node_name(status.cluster_id, member.id): member for member in status.members}
+    if args[2] not in names:
+        raise ReplyError("ERR", f"Unknown node {quoted(args[2])}")
+    if names[args[2]].id != status.leader_id:
+        raise ReplyError("ERR", "The specified node is not a master")
+    return [_line(status, member).rstrip() for member in _leader_first(status)[1:]]
+
+
+@command("CLUSTER|INFO", arity=2, flags=STALE)
+def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the state of the cluster."""
+    status = server.raft_status()
+    usable = SLOTS if status.leader_addr else 0
+    fields = {
+        "cluster_state": "ok" if usable else "fail",
+        "cluster_slots_assigned": SLOTS,
+        "cluster_slots_ok": usable,
+        "cluster_slots_pfail": 0,
+        "cluster_slots_fail": SLOTS - usable,
+        "cluster_known_nodes": len(status.members),
+        "cluster_size": 1,
+        "cluster_current_epoch": status.term,
+        "cluster_my_epoch": status.term,
+        "cluster_stats_messages_sent": 0,
+        "cluster_stats_messages_received": 0,
+        "total_cluster_links_buffer_limit_exceeded": 0,
+    }
+    return Verbatim("txt", "".join([f"{name}:{value}\r\n" for name, value in fields.items()]).encode())
+
+
+@command("CLUSTER|MYID", arity=2, flags=STALE)
+def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the name of this node."""
+    status = server.raft_status()
+    return node_name(status.cluster_id, status.node_id)
+
+
+@command("CLUSTER|LINKS", arity=2, flags=STALE)
+def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the links to the other nodes."""
+    status = server.raft_status()
+    return [
+        {
+            b"direction": b"to",
+            b"node": node_name(status.cluster_id, member.id),
+            b"create-time": 0,
+            b"events": b"rw",
+            b"send-buffer-allocated": 0,
+            b"send-buffer-used": 0,
+        }
+        for member in status.members
+        if member.connected and member.id != status.node_id
+    ]
+
+
+@command("CLUSTER|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return help."""
+    return help_reply("CLUSTER", _HELP)
+
+
+def _leader_first(status: NodeStatus) -> list[MemberStatus]:
+    """Return the members that clients can reach. Raises ReplyError if there is no leader."""
+    members = sorted(status.members, key=lambda member: member.id != status.leader_id)
+    if not members or members[0].id != status.leader_id:
+        raise no_leader()
+    return [member for member in members if member.client]
+
+
+def _node(status: NodeStatus, member: MemberStatus) -> dict[bytes, Any]:
+    host, port = host_and_port(member.client)
+    return {
+        b"id": node_name(status.cluster_id, member.id),
+        b"port": int(port),
+        b"ip": host,
+        b"endpoint": host,
+        b"role": b"master" if member.id == status.leader_id else b"replica",
+        b"replication-offset": member.match_index or 0,
+        b"health": b"online" if member.connected else b"fail",
+    }
+
+
+def _line(status: NodeStatus, member: MemberStatus) -> bytes:
+    """Return what CLUSTER NODES tells about a node."""
+    leads = member.id == status.leader_id
+    host, port = host_and_port(member.client)
+    flags = ["myself"] if member.id == status.node_id else []
+    flags += ["master" if leads else "slave", *([] if member.connected else ["fail"])]
+    master = b"-" if leads else node_name(status.cluster_id, status.leader_id)
+    link = b"connected" if member.connected else b"disconnected"
+    return b"%b %b:%b@%b %b %b 0 0 %d %b%b\n" % (
+        node_name(status.cluster_id, member.id),
+        host,
+        port,
+        port,
+        ",".join(flags).encode(),
+        master,
+        status.term,
+        link,
+        b" 0-%d" % (SLOTS - 1) if leads else b"",
+    )

@@ -1,0 +1,140 @@
+"""COMMAND: descriptions of the commands, for clients and for the hints of redis-cli."""
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from respraft.engine.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
+from respraft.engine.documentation import categories, command_docs, command_info, help_reply
+from respraft.engine.glob import compile_glob
+from respraft.engine.key_specs import KeyUse, key_uses
+from respraft.engine.table import CommandTable
+from respraft.resp.errors import ReplyError, syntax_error
+from respraft.resp.replies import Reply, SetReply, SimpleString
+from respraft.server.commands.views import ClientView, ServerView
+
+_HELP: Final = (
+    "(no subcommand)",
+    "    Return details about all Redis commands.",
+    "COUNT",
+    "    Return the total number of commands in this Redis server.",
+    "LIST",
+    "    Return a list of all commands in this Redis server.",
+    "INFO [<command-name> ...]",
+    "    Return details about multiple Redis commands.",
+    "    If no command names are given, documentation details for all",
+    "    commands are returned.",
+    "DOCS [<command-name> ...]",
+    "    Return documentation details about multiple Redis commands.",
+    "    If no command names are given, documentation details for all",
+    "    commands are returned.",
+    "GETKEYS <full-command>",
+    "    Return the keys from a full Redis command.",
+    "GETKEYSANDFLAGS <full-command>",
+    "    Return the keys and the access flags from a full Redis command.",
+)
+
+
+@command("COMMAND", arity=-1, flags=LOADING | STALE)
+def command_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Describe all commands."""
+    return [command_info(definition) for definition in server.table.commands]
+
+
+@command("COMMAND|COUNT", arity=2, flags=LOADING | STALE)
+def count(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Return the number of commands."""
+    return len(server.table.commands)
+
+
+@command("COMMAND|INFO", arity=-2, flags=LOADING | STALE)
+def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Describe some commands, or all. The reply has nil for an unknown command."""
+    if len(args) == 2:
+        return [command_info(definition) for definition in server.table.commands]
+    definitions = [server.table.named(name) for name in args[2:]]
+    return [None if definition is None else command_info(definition) for definition in definitions]
+
+
+@command("COMMAND|DOCS", arity=-2, flags=LOADING | STALE)
+def docs(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Return the documentation of some commands, or all. Unknown commands are left out."""
+    table = server.table
+    named = (table.named(name) for name in args[2:])
+    definitions = (
+        table.commands if len(args) == 2 else [definition for definition in named if definition is not None]
+    )
+    return {definition.full_name.encode("ascii"): command_docs(definition) for definition in definitions}
+
+
+@command("COMMAND|LIST", arity=-2, flags=LOADING | STALE)
+def list_(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Return the names of the commands, subcommands included, that pass the filter."""
+    matches = _filter(args)
+    return [
+        definition.full_name.encode("ascii")
+        for definition in _with_subcommands(server.table)
+        if matches(definition)
+    ]
+
+
+@command("COMMAND|GETKEYS", arity=-4, flags=LOADING | STALE)
+def getkeys(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Return the keys among the arguments of a command."""
+    return [use.key for use in _uses(server.table, args[2:])]
+
+
+@command("COMMAND|GETKEYSANDFLAGS", arity=-4, flags=LOADING | STALE)
+def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Return the keys among the arguments of a command, and what the command does with each of them."""
+    return [[use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(server.table, args[2:])]
+
+
+def _uses(table: CommandTable, words: list[bytes]) -> list[KeyUse]:
+    """Return the keys of a command, as Redis finds them for COMMAND."""
+    definition = _looked_up(table, words)
+    if definition is None:
+        raise ReplyError("ERR", "Invalid command specified")
+    if not definition.keys.step and definition.more_keys is None:
+        raise ReplyError("ERR", "The command has no key arguments")
+    if not definition.words_min <= len(words) <= definition.words_max:
+        raise ReplyError("ERR", "Invalid number of arguments specified for command")
+    if keys_of(definition, words):
+        return key_uses(definition, words)
+    if definition.flags & NO_MANDATORY_KEYS:
+        return []
+    raise ReplyError("ERR", "Invalid arguments specified for command")
+
+
+@command("COMMAND|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("COMMAND", _HELP)
+
+
+def _looked_up(table: CommandTable, words: list[bytes]) -> Definition | None:
+    definition = table.lookup(words[0])
+    if definition is None or not definition.subcommands or len(words) == 1:
+        return definition
+    return table.named(b"%b|%b" % (words[0], words[1]))
+
+
+def _with_subcommands(table: CommandTable) -> Iterator[Definition]:
+    for definition in table.commands:
+        yield definition
+        yield from definition.subcommands.values()
+
+
+def _filter(args: list[bytes]) -> Callable[[Definition], bool]:
+    if len(args) == 2:
+        return lambda _spec: True
+    if len(args) != 5 or args[2].lower() != b"filterby":
+        raise syntax_error()
+    kind, value = args[3].lower(), args[4].lower()
+    if kind == b"module":
+        return lambda _spec: False  # There are no modules.
+    if kind == b"aclcat":
+        return lambda definition: value.decode("latin-1") in categories(definition)
+    if kind == b"pattern":
+        matches = compile_glob(value)
+        return lambda definition: matches(definition.full_name.encode("ascii"))
+    raise syntax_error()

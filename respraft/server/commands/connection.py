@@ -1,0 +1,183 @@
+"""AUTH, HELLO, SELECT, READONLY, READWRITE, QUIT, RESET and TIME."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from respraft.engine.acl_users import DEFAULT
+from respraft.engine.arguments import parse_database
+from respraft.engine.definition import (
+    ADMIN,
+    ALLOW_BUSY,
+    FAST,
+    LOADING,
+    NO_AUTH,
+    NO_SCRIPT,
+    STALE,
+    Args,
+    command,
+)
+from respraft.engine.numbers import parse_int64
+from respraft.resp.errors import (
+    ReplyError,
+    quoted,
+    syntax_error,
+)
+from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
+from respraft.server.commands.client import check_printable
+from respraft.server.commands.info import REDIS_VERSION
+from respraft.server.commands.views import REPLY_OFF, REPLY_ON, ClientView, ServerView
+from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
+from respraft.server.runtime.deferred import Deferred
+
+_RESET: Final = SimpleString("RESET")
+
+
+@command("AUTH", arity=-2, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY)
+def auth(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
+    """Check the password. Then the connection may run all commands."""
+    if len(args) > 3:
+        raise syntax_error()
+    if len(args) == 2 and server.accounts.default.without_password:
+        raise ReplyError(
+            "ERR",
+            "AUTH <password> called without any password configured for the default user. "
+            "Are you sure your configuration is correct?",
+        )
+    name = args[1] if len(args) == 3 else DEFAULT
+    client.user = server.accounts.log_in(client, name, args[-1], command=args[0])
+    client.authenticated = True
+    return OK
+
+
+@command("HELLO", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY)
+def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
+    """Choose the protocol, and set password and name. If one argument is wrong, nothing changes."""
+    protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
+    name = client.name
+    user, authenticated = client.user, client.authenticated
+    at = 2
+    while at < len(args):
+        option = args[at].lower()
+        if option == b"auth" and at + 2 < len(args):
+            user = server.accounts.log_in(client, args[at + 1], args[at + 2], command=args[0])
+            authenticated = True
+            at += 3
+            continue
+        if option != b"setname" or at + 1 == len(args):
+            raise ReplyError("ERR", f"Syntax error in HELLO option '{quoted(args[at])}'")
+        name = check_printable(args[at + 1], "Client names")
+        at += 2
+    if not authenticated:
+        raise ReplyError(
+            "NOAUTH",
+            "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
+            "<pass> option can be used to authenticate the client and select the RESP protocol version at "
+            "the same time",
+        )
+    client.user = user
+    client.authenticated = True
+    client.protocol = protocol
+    client.name = name
+    return {
+        b"server": b"redis",
+        b"version": REDIS_VERSION.encode("ascii"),
+        b"proto": protocol,
+        b"id": client.id,
+        b"mode": b"standalone",
+        b"role": b"master",  # Every node takes writes.
+        b"modules": [],
+    }
+
+
+@command("SELECT", arity=2, flags=LOADING | STALE | FAST)
+def select(_server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
+    """Choose the database for the commands that follow."""
+    client.database = parse_database(args[1])
+    return OK
+
+
+@command("QUIT", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY)
+def quit_(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
+    """Close the connection after the reply."""
+    client.close_after_reply()
+    return OK
+
+
+@command("READONLY", arity=1, flags=LOADING | STALE | FAST)
+def readonly(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
+    """Allow stale reads on this connection, unless this node leads or has led while it was open."""
+    client.stale_reads = True
+    return OK
+
+
+@command("READWRITE", arity=1, flags=LOADING | STALE | FAST)
+def readwrite(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
+    """Forbid stale reads on this connection. This is the default."""
+    client.stale_reads = False
+    return OK
+
+
+@command("ASKING", arity=1, flags=FAST)
+def asking(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Do nothing. Clients of Redis Cluster send this after a redirection, and each node has all keys."""
+    return OK
+
+
+@command("RESET", arity=1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY)
+def reset(server: ServerView, client: ClientView, _args: list[bytes]) -> Reply | Deferred:
+    """Reset the connection to its first state. Only the library's name and version stay (CLIENT SETINFO)."""
+    client.user = server.accounts.default
+    client.authenticated = server.accounts.is_open
+    client.protocol = RESP2
+    client.database = 0
+    client.name = b""
+    client.transaction = None
+    server.unwatch(client)
+    server.monitors.remove(client)
+    server.tracking.end(client)
+    server.history.forget(client)
+    client.stale_reads = False
+    client.no_evict = False
+    client.no_touch = False
+    if client.reply_mode == REPLY_OFF:  # REPLY_SKIP concerns the reply to RESET itself.
+        client.reply_mode = REPLY_ON
+    if not server.subscriptions.forget(client):
+        return _RESET
+    reply = Deferred()
+    server.long_work.add(_forget_subscriptions(server, client, reply))
+    return reply
+
+
+def _forget_subscriptions(server: ServerView, client: ClientView, reply: Deferred) -> Iterator[int]:
+    """End very many subscriptions, and reply to RESET. Yield the steps of each portion."""
+    while client.connected and server.subscriptions.forget(client):
+        yield STEPS_TO_END * NAMES_AT_ONCE
+    client.renew_check()
+    reply.resolve(_RESET)
+
+
+@command("TIME", arity=1, flags=LOADING | STALE | FAST)
+def time(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Return the time: seconds and microseconds."""
+    seconds, milliseconds = divmod(server.wall_ms(), 1000)
+    return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
+
+
+def _hello_protocol(text: bytes) -> int:
+    try:
+        protocol = parse_int64(text)
+    except ReplyError:
+        raise ReplyError("ERR", "Protocol version is not an integer or out of range") from None
+    if protocol not in (RESP2, RESP3):
+        raise ReplyError("NOPROTO", "unsupported protocol version")
+    return protocol
+
+
+# MONITOR (`server/stats/monitor.py`).
+
+
+@command("MONITOR", arity=1, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Show all commands of this node's clients to the connection."""
+    server.monitors.add(client)
+    return OK

@@ -1,0 +1,68 @@
+"""DEBUG ERROR, with which the tests of clients get any error. The rest of DEBUG is refused."""
+
+from typing import Final
+
+from respraft import version
+from respraft.engine.definition import ADMIN, FAST, LOADING, NO_SCRIPT, READONLY, STALE, Args, Kind, command
+from respraft.engine.documentation import help_reply
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply, Verbatim
+from respraft.server.commands.info import REDIS_VERSION
+from respraft.server.commands.views import ClientView, ServerView
+
+_HELP: Final = (
+    "ERROR <string>",
+    "    Return an error with <string> as its text. Useful for the tests of clients.",
+)
+
+
+@command("DEBUG", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return the error that the client asks for."""
+    subcommand = args[1].upper()
+    if subcommand == b"HELP":
+        return help_reply("DEBUG", _HELP)
+    if subcommand == b"ERROR" and len(args) == 3:
+        code, _, text = " ".join(args[2].decode("utf-8", "surrogateescape").split()).partition(" ")
+        return ReplyError(code, text)
+    return ReplyError(
+        "ERR",
+        "DEBUG has only ERROR here: the other subcommands stop the server or change its state. OBJECT and "
+        "MEMORY USAGE describe a key, and RAFT.STATUS the node",
+    )
+
+
+# LOLWUT, which shows the version of the server below a picture.
+
+
+_PICTURE: Final = """\
+     o-----o
+    / \\   / \\
+   /   \\ /   \\
+  o-----*-----o
+"""
+
+
+@command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL)
+def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Show a leader among its followers, and the versions."""
+    text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {REDIS_VERSION}\n"
+    return Verbatim("txt", text.encode())
+
+
+# MODULE LIST, which tools send to find out what a server can do. `unsupported.py` has the other subcommands.
+
+
+_MODULE_HELP: Final = ("LIST", "    Return a list of loaded modules.")
+
+
+@command("MODULE|LIST", arity=2, flags=ADMIN | NO_SCRIPT)
+def list_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return an empty list."""
+    return []
+
+
+@command("MODULE|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("MODULE", _MODULE_HELP)

@@ -1,0 +1,406 @@
+"""INFO: facts about this node, in Redis's sections and under Redis's names.
+
+Clients and their tools parse INFO, so each name has the same meaning as in Redis. Fields without a meaning
+here are left out, except for a few zeros that tools need.
+"""
+
+import os
+import platform
+import resource
+import struct
+import sys
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from respraft import version
+from respraft.config import parse_address
+from respraft.engine.definition import LOADING, STALE, command
+from respraft.resp.replies import Reply, Verbatim
+from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.stats.memory import peak_bytes, resident_bytes
+from respraft.server.stats.status import MemberStatus, NodeState
+
+REDIS_VERSION: Final = "7.0.15"
+"""This server behaves like this version of Redis. Clients use it to decide which features they can use."""
+
+Fields = Mapping[str, str | int]
+
+_ALL: Final = (b"all", b"default", b"everything")
+_DAY_SECONDS: Final = 24 * 60 * 60
+_UNITS: Final = "BKMGT"
+_DETAILS: Final = ("Commandstats", "Latencystats")
+"""Sections that INFO without arguments leaves out, as in Redis."""
+_UNIT: Final = 1024
+
+
+@command("INFO", arity=-1, flags=LOADING | STALE)
+def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """Return some sections, or all, in a fixed order. Unknown sections are ignored."""
+    wanted = {word.lower() for word in args[1:]}
+    everything = not wanted or not wanted.isdisjoint(_ALL)
+    details = not wanted.isdisjoint((b"all", b"everything"))
+    return Verbatim(
+        "txt",
+        "\r\n".join(
+            _section(title, fields(server))
+            for title, fields in _SECTIONS
+            if (details if title in _DETAILS else everything) or title.lower().encode("ascii") in wanted
+        ).encode("utf-8", "surrogateescape"),  # Scripts choose the codes of their errors.
+    )
+
+
+def _section(title: str, fields: Fields) -> str:
+    return f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())
+
+
+def _server(server: ServerView) -> Fields:
+    uptime_s = int(server.uptime_s)
+    return {
+        "redis_version": REDIS_VERSION,
+        "redis_git_sha1": "00000000",
+        "redis_git_dirty": 0,
+        "redis_mode": "standalone",
+        "respraft_version": version.VERSION,
+        "respraft_build": version.kind(),
+        "python_version": platform.python_version(),
+        "python_build": version.python(),
+        "os": f"{platform.system()} {platform.release()} {platform.machine()}",
+        "arch_bits": 8 * struct.calcsize("P"),
+        "monotonic_clock": "POSIX clock_gettime",
+        "process_id": os.getpid(),
+        "run_id": server.run_id,
+        "tcp_port": parse_address(server.node_config.client.listen)[1],
+        "server_time_usec": server.wall_ms() * 1000,
+        "uptime_in_seconds": uptime_s,
+        "uptime_in_days": uptime_s // _DAY_SECONDS,
+        "executable": sys.executable,
+        "io_threads_active": 0,
+    }
+
+
+def _clients(server: ServerView) -> Fields:
+    clients = list(server.clients())
+    return {
+        "connected_clients": len(clients),
+        "cluster_connections": 0,
+        "maxclients": server.node_config.client.max_clients,
+        "client_recent_max_input_buffer": max((client.query_bytes for client in clients), default=0),
+        "client_recent_max_output_buffer": max((client.output_bytes for client in clients), default=0),
+        "blocked_clients": server.blocked_clients,
+        "tracking_clients": len(server.tracking),
+    }
+
+
+def _memory(server: ServerView) -> Fields:
+    scripts = server.script_usage()
+    resident = resident_bytes()
+    peak = peak_bytes()
+    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return {
+        "used_memory": resident,
+        "used_memory_human": human(resident),
+        "used_memory_rss": resident,
+        "used_memory_rss_human": human(resident),
+        "used_memory_peak": peak,
+        "used_memory_peak_human": human(peak),
+        "used_memory_peak_perc": f"{100 * resident / peak if peak else 100:.2f}%",
+        # The data is on disk.
+        "used_memory_overhead": resident,
+        "used_memory_startup": server.startup_bytes,
+        "used_memory_dataset": 0,
+        "used_memory_dataset_perc": "0.00%",
+        "total_system_memory": total,
+        "total_system_memory_human": human(total),
+        # Scripts and functions share one Lua state.
+        "used_memory_lua": scripts.memory_bytes,
+        "used_memory_lua_human": human(scripts.memory_bytes),
+        "used_memory_vm_eval": scripts.memory_bytes,
+        "used_memory_vm_total": scripts.memory_bytes,
+        "used_memory_vm_total_human": human(scripts.memory_bytes),
+        "used_memory_scripts_human": "0B",
+        "number_of_cached_scripts": scripts.scripts,
+        "number_of_functions": scripts.functions,
+        "number_of_libraries": scripts.libraries,
+        "maxmemory": 0,
+        "maxmemory_human": "0B",
+        "maxmemory_policy": "noeviction",
+        "mem_fragmentation_ratio": "1.00",
+        "mem_clients_normal": sum(client.query_bytes + client.output_bytes for client in server.clients()),
+        **dict.fromkeys(_NO_MEMORY, 0),
+    }
+
+
+_NO_MEMORY: Final = (
+    "used_memory_vm_functions",
+    "used_memory_scripts",
+    "used_memory_scripts_eval",
+    "used_memory_functions",
+    "mem_fragmentation_bytes",
+    "mem_not_counted_for_evict",
+    "mem_replication_backlog",
+    "mem_total_replication_buffers",
+    "mem_clients_slaves",
+    "mem_cluster_links",
+    "mem_aof_buffer",
+    "active_defrag_running",
+    "lazyfree_pending_objects",
+    "lazyfreed_objects",
+)
+"""What takes memory only in Redis. The texts of scripts are on disk."""
+
+
+def _persistence(server: ServerView) -> Fields:
+    status = server.raft_status()
+    return {
+        "loading": int(status.state is NodeState.LOADING),
+        "rdb_changes_since_last_save": 0,  # Backup scripts must not wait: every write is on disk.
+        "rdb_bgsave_in_progress": int(server.saves > 0),
+        "rdb_last_save_time": server.last_save_s,
+        "rdb_last_bgsave_status": "ok",
+        "rdb_last_bgsave_time_sec": -1,
+        "rdb_current_bgsave_time_sec": -1,
+        "rdb_saves": status.snapshots_created,
+        "aof_enabled": 1,
+        "aof_rewrite_in_progress": 0,
+        "aof_rewrite_scheduled": 0,
+        "aof_last_rewrite_time_sec": -1,
+        "aof_current_rewrite_time_sec": -1,
+        "aof_last_bgrewrite_status": "ok",
+        "aof_last_write_status": "ok",
+        "aof_current_size": status.log_file_bytes,
+        "current_fork_perc": "0.00",
+        **dict.fromkeys(_NO_FORKS, 0),
+    }
+
+
+_NO_FORKS: Final = (
+    "async_loading",
+    "current_cow_peak",
+    "current_cow_size",
+    "current_cow_size_age",
+    "rdb_last_cow_size",
+    "rdb_last_load_keys_expired",
+    "rdb_last_load_keys_loaded",
+    "aof_rewrites",
+    "aof_rewrites_consecutive_failures",
+    "aof_last_cow_size",
+    "module_fork_in_progress",
+    "module_fork_last_cow_size",
+    "aof_base_size",
+    "aof_pending_rewrite",
+    "aof_buffer_length",
+    "aof_pending_bio_fsync",
+    "aof_delayed_fsync",
+)
+"""Programs that watch Redis read these fields. A node never forks, and loads no RDB file at its start."""
+
+
+_NEVER_SEEN: Final = (
+    "sync_full",
+    "sync_partial_ok",
+    "sync_partial_err",
+    "latest_fork_usec",
+    "total_forks",
+    "migrate_cached_sockets",
+    "slave_expires_tracked_keys",
+    "total_eviction_exceeded_time",
+    "current_eviction_exceeded_time",
+    "active_defrag_hits",
+    "active_defrag_misses",
+    "active_defrag_key_hits",
+    "active_defrag_key_misses",
+    "total_active_defrag_time",
+    "current_active_defrag_time",
+    "unexpected_error_replies",
+    "io_threaded_reads_processed",
+    "io_threaded_writes_processed",
+)
+"""Programs that watch Redis read these fields of the section Stats."""
+
+
+def _stats(server: ServerView) -> Fields:
+    counters, subscriptions = server.counters(), server.subscriptions
+    counted, seconds = server.lately.counted, server.lately.seconds
+    return {
+        "total_connections_received": counters.connections,
+        "total_commands_processed": counters.commands,
+        "instantaneous_ops_per_sec": round(counted.commands / seconds),
+        "total_net_input_bytes": counters.input_bytes,
+        "total_net_output_bytes": counters.output_bytes,
+        "total_net_repl_input_bytes": counters.peer_input_bytes,
+        "total_net_repl_output_bytes": counters.peer_output_bytes,
+        "instantaneous_input_kbps": _kilobytes(counted.input_bytes / seconds),
+        "instantaneous_output_kbps": _kilobytes(counted.output_bytes / seconds),
+        "instantaneous_input_repl_kbps": _kilobytes(counted.peer_input_bytes / seconds),
+        "instantaneous_output_repl_kbps": _kilobytes(counted.peer_output_bytes / seconds),
+        "rejected_connections": counters.rejected,
+        "row_cache_evicted_bytes": counters.evicted_bytes,
+        "expired_keys": counters.expired_keys,
+        "evicted_keys": 0,
+        "evicted_clients": 0,
+        "keyspace_hits": counters.hits,
+        "keyspace_misses": counters.misses,
+        "pubsub_channels": len(subscriptions.channels.by_name),
+        "pubsub_patterns": len(subscriptions.patterns.by_name),
+        "pubsubshard_channels": len(subscriptions.shard_channels.by_name),
+        **server.tracking.counts(),
+        "total_error_replies": server.errors.total,
+        **dict.fromkeys(_NEVER_SEEN, 0),
+    }
+
+
+def _replication(server: ServerView) -> Fields:
+    # Every node takes writes, so clients must see each node as a master without replicas.
+    return {
+        "role": "master",
+        "connected_slaves": 0,
+        "master_failover_state": "no-failover",
+        "master_replid": server.run_id,
+        "master_replid2": "0" * 40,
+        "master_repl_offset": server.raft_status().applied_index,
+        "second_repl_offset": -1,
+        "repl_backlog_active": 0,
+        "repl_backlog_size": 0,
+        "repl_backlog_first_byte_offset": 0,
+        "repl_backlog_histlen": 0,
+    }
+
+
+def _cpu(_server: ServerView) -> Fields:
+    fields: dict[str, str | int] = {}
+    for suffix, who in (
+        ("", resource.RUSAGE_SELF),
+        ("_children", resource.RUSAGE_CHILDREN),
+        ("_main_thread", resource.RUSAGE_THREAD),
+    ):
+        usage = resource.getrusage(who)
+        fields[f"used_cpu_sys{suffix}"] = f"{usage.ru_stime:.6f}"
+        fields[f"used_cpu_user{suffix}"] = f"{usage.ru_utime:.6f}"
+    return fields
+
+
+def _cluster(_server: ServerView) -> Fields:
+    return {"cluster_enabled": 0}
+
+
+def _keyspace(server: ServerView) -> Fields:
+    return {
+        f"db{number}": f"keys={size.keys},expires={size.expires},avg_ttl=0"
+        for number, size in sorted(server.database_sizes().items())
+    }
+
+
+def _command_stats(server: ServerView) -> Fields:
+    return {
+        f"cmdstat_{name}": f"calls={usage.calls + usage.untimed},usec={int(usage.took_us)},usec_per_call="
+        f"{usage.took_us / (usage.calls or 1):.2f},"
+        f"rejected_calls={usage.rejected},failed_calls={usage.failed}"
+        for name, usage in server.usage().items()
+    }
+
+
+def _latency_stats(server: ServerView) -> Fields:
+    return {
+        f"latency_percentiles_usec_{name}": ",".join(
+            [f"p{percent}={usage.percentile_us(percent)}" for percent in (50, 99, 99.9)]
+        )
+        for name, usage in server.usage().items()
+        if usage.calls
+    }
+
+
+def _error_stats(server: ServerView) -> Fields:
+    return {f"errorstat_{code}": f"count={count}" for code, count in server.errors.by_code().items()}
+
+
+def _raft(server: ServerView) -> Fields:
+    """Return the fields of RedisRaft, because existing dashboards use them."""
+    status = server.raft_status()
+    voters = [member.id for member in status.members if member.voter]
+    fields: dict[str, str | int] = {
+        "version": version.VERSION,
+        "dbid": status.cluster_id,
+        "node_id": status.node_id,
+        "state": status.state,
+        "role": status.role,
+        "is_voting": _yes_or_no(status.node_id in voters),
+        "voted_for": status.voted_for,
+        "leader_id": status.leader_id,
+        "current_term": status.term,
+        "num_nodes": len(status.members),
+        "num_voting_nodes": len(voters),
+        "feature_level": status.feature_level,
+    }
+    for member in status.members:
+        fields[f"node{member.id}"] = _raft_member(member)
+    fields |= {
+        "log_entries": status.last_index - status.first_index + 1,
+        "current_index": status.last_index,
+        "commit_index": status.commit_index,
+        "last_applied_index": status.applied_index,
+        "file_size": status.log_file_bytes,
+        "disk_free_bytes": status.disk_free_bytes,
+        "disk_full": _yes_or_no(status.disk_full),
+        "clock_ms": status.clock_ms,
+        "data_differs": _yes_or_no(status.data_differs),
+        "unloadable_items": status.unloadable_items,
+        "fsync_count": status.fsync_count,
+        "fsync_max_microseconds": status.fsync_max_us,
+        "fsync_avg_microseconds": status.fsync_avg_us,
+        "fsync_recent_microseconds": status.fsync_recent_us,
+        "snapshot_last_idx": status.snapshot_index,
+        "snapshot_last_term": status.snapshot_term,
+        "snapshot_size": sum(each.size_bytes for each in server.snapshots()),
+        "snapshots_created": status.snapshots_created,
+        "snapshots_received": status.snapshots_received,
+        "proxy_reqs": status.proxy_reqs,
+        "proxy_outstanding_reqs": status.proxy_outstanding_reqs,
+    }
+    return {f"raft_{name}": value for name, value in fields.items()}
+
+
+def _raft_member(member: MemberStatus) -> str:
+    host, port = parse_address(member.peer)
+    since = -1 if member.last_conn_secs is None else member.last_conn_secs
+    return (
+        f"id={member.id},state={'connected' if member.connected else 'disconnected'},"
+        f"voting={_yes_or_no(member.voter)},addr={host},port={port},"
+        f"last_conn_secs={since},conn_errors={member.conn_errors},conn_oks={member.conn_oks}"
+    )
+
+
+def _yes_or_no(flag: bool) -> str:
+    return "yes" if flag else "no"
+
+
+def _kilobytes(size: float) -> str:
+    return f"{size / _UNIT:.2f}"
+
+
+def human(size: int) -> str:
+    """Write a size as Redis does: 512B, 1.02M."""
+    if size < _UNIT:
+        return f"{size}B"
+    scaled = float(size)
+    unit = 0
+    while scaled >= _UNIT and unit < len(_UNITS) - 1:
+        scaled /= _UNIT
+        unit += 1
+    return f"{scaled:.2f}{_UNITS[unit]}"
+
+
+_SECTIONS: Final[tuple[tuple[str, Callable[[ServerView], Fields]], ...]] = (
+    ("Server", _server),
+    ("Clients", _clients),
+    ("Memory", _memory),
+    ("Persistence", _persistence),
+    ("Stats", _stats),
+    ("Replication", _replication),
+    ("CPU", _cpu),
+    ("Commandstats", _command_stats),
+    ("Errorstats", _error_stats),
+    ("Latencystats", _latency_stats),
+    ("Cluster", _cluster),
+    ("Keyspace", _keyspace),
+    ("Raft", _raft),
+)

@@ -1,0 +1,220 @@
+"""MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+
+The commands of a transaction gather on the connection (`server/clients/multi.py`). EXEC sends them through
+the log as one command. If none of them writes, they are one read. Local commands run afterwards, on this
+node. Other clients may have turns between them.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+from respraft.engine.acl_users import all_attributed
+from respraft.engine.definition import (
+    ALL,
+    ALLOW_BUSY,
+    FAST,
+    LOADING,
+    NO_SCRIPT,
+    SKIP_SLOWLOG,
+    STALE,
+    Args,
+    command,
+)
+from respraft.engine.multi import encode_transaction
+from respraft.resp.errors import ReplyError, wrong_arity
+from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
+from respraft.server.clients.multi import WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
+from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
+
+LOCAL_REPLY_BYTES_MAX: Final = 2 << 20
+"""Limit for all local replies of a transaction. Above it, further local commands are refused. The replies
+are encoded in one turn, which takes up to 0.2 s."""
+
+_FLAGS = NO_SCRIPT | LOADING | STALE | FAST | ALLOW_BUSY
+_TRACKING: Final = (b"CLIENT TRACKING", b"CLIENT CACHING")
+_TOO_LONG: Final = ReplyError("ERR", "not executed: earlier replies are too long. Split the transaction")
+
+
+@command("MULTI", arity=1, flags=_FLAGS)
+def multi(_server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Begin a transaction."""
+    if client.transaction is not None:
+        raise ReplyError("ERR", "MULTI calls can not be nested")
+    client.transaction = Transaction(client.database)
+    return OK
+
+
+@command("DISCARD", arity=1, flags=_FLAGS)
+def discard(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Forget the commands of the transaction, and the watched keys."""
+    if client.transaction is None:
+        raise ReplyError("ERR", "DISCARD without MULTI")
+    client.transaction = None
+    server.unwatch(client)
+    return OK
+
+
+@command("EXEC", arity=1, flags=NO_SCRIPT | LOADING | STALE | SKIP_SLOWLOG, counts_words=True)
+def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+    """Run the commands of the transaction as one step. Return nil if a watched key has changed."""
+    transaction, client.transaction = client.transaction, None
+    if len(args) > 1:
+        server.unwatch(client)
+        reason = wrong_arity("exec").text
+        raise ReplyError("EXECABORT", f"Transaction discarded because of: {reason}")
+    if transaction is None:
+        raise ReplyError("ERR", "EXEC without MULTI")
+    run = partial(_run, server, client, transaction)
+    if 0 not in client.watch.revisions.values():
+        return run(OK)
+    # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
+    return _after(Ask(lambda _replies: server.settle_watch(client)), run)
+
+
+def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:
+    """Submit a transaction, unless `caught_up` is an error."""
+    watch = client.watch
+    server.unwatch(client)
+    if isinstance(caught_up, ReplyError):
+        return caught_up
+    if transaction.failed:
+        raise ReplyError("EXECABORT", "Transaction discarded because of previous errors.")
+    if watch.changed:
+        return NULL_ARRAY
+    finish = partial(_finish, server, client, transaction)
+    if not transaction.commands and not watch.revisions:
+        return finish([[]])
+    if not client.user.may_do_all:
+        _check_selections(server, client, transaction)
+        server.accounts.note_denials(client, transaction.commands)
+    commands = all_attributed(client.user, transaction.commands)
+    command = encode_transaction(commands, transaction.databases, watch.watched())
+    return Ask(finish, writes=[command]) if transaction.writes else Ask(finish, reads=[command])
+
+
+def _check_selections(server: ServerView, client: ClientView, transaction: Transaction) -> None:
+    """Refuse a transaction with a SELECT that the rules forbid by now. Its later commands would run there."""
+    check = server.accounts.check_for(client, at_exec=True)
+    for _, args in transaction.local:
+        refusal = check(args) if args[0].upper() == b"SELECT" else None
+        if isinstance(refusal, ReplyError):
+            raise ReplyError("EXECABORT", f"Transaction discarded because of: {refusal}")
+
+
+@command("WATCH", arity=-2, flags=_FLAGS, keys=ALL)
+def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+    """Let the next EXEC run nothing if one of these keys has changed by then."""
+    if client.transaction is not None:
+        raise ReplyError("ERR", "WATCH inside MULTI is not allowed")
+    if len(client.watch.revisions) + len(args) - 1 > WATCHED_MAX:
+        raise ReplyError("ERR", f"too many watched keys: at most {WATCHED_MAX}. Send UNWATCH, or EXEC")
+    if sum([len(key) for _, key in client.watch.revisions]) + sum(map(len, args[1:])) > WATCHED_BYTES_MAX:
+        text = f"the names of the watched keys are too long: at most {WATCHED_BYTES_MAX} bytes"
+        raise ReplyError("ERR", f"{text}. Send UNWATCH, or EXEC")
+    return server.watch(client, args[1:])
+
+
+@command("UNWATCH", arity=1, flags=_FLAGS)
+def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Forget the watched keys."""
+    server.unwatch(client)
+    return OK
+
+
+def _finish(
+    server: ServerView, client: ClientView, transaction: Transaction, replies: Sequence[Reply]
+) -> LocalReply:
+    """Run the local commands of a transaction, and put their replies among the others."""
+    [result] = replies
+    if not isinstance(result, list) or not transaction.local:
+        return result  # All replies, or a refusal, or NULL_ARRAY.
+    others = iter(result)
+    local = dict(transaction.local)
+    merged = [None if position in local else next(others) for position in range(transaction.count)]
+    return _LocalCommands(server, client, transaction, merged).run()
+
+
+class _LocalCommands:
+    """Runs the local commands of a transaction in order, and puts each reply at its position."""
+
+    def __init__(
+        self, server: ServerView, client: ClientView, transaction: Transaction, replies: list[Reply]
+    ) -> None:
+        self._server = server
+        self._client = client
+        self._transaction = transaction
+        self._replies = replies
+        self._left = deque(transaction.local)
+        self._reply_bytes = 0
+        client.hold_messages()
+
+    def run(self) -> LocalReply:
+        """Return all replies, or what the next command waits for."""
+        server = self._server
+        clock_s = server.slow_log.meter.clock_s
+        start_s = clock_s()
+        while self._left:
+            position, args = self._left.popleft()
+            is_full = self._reply_bytes > LOCAL_REPLY_BYTES_MAX
+            reply = _TOO_LONG if is_full else _run_local(server, self._client, args)
+            assert not isinstance(reply, NoReply), "such commands are refused inside MULTI"
+            if isinstance(reply, Ask | Deferred):
+                return _after(reply, partial(self._resume, position))
+            self._put(position, reply)
+            took_s = clock_s() - start_s
+            if took_s >= LOCAL_S_MAX and self._left:
+                turn = Deferred()
+                server.long_work.add(_after_steps(int(took_s * STEPS_A_SECOND), turn))
+                return _after(turn, lambda _reply: self.run())
+        if any(b" ".join(args[:2]).upper() in _TRACKING for _, args in self._transaction.local):
+            server.tracking.changed_in_transaction(self._client, self._transaction.commands)
+        return self._replies
+
+    def _resume(self, position: int, reply: Reply) -> LocalReply:
+        self._put(position, reply)
+        return self.run()
+
+    def _put(self, position: int, reply: Reply) -> None:
+        self._replies[position] = reply
+        self._reply_bytes += len(encode(reply, self._client.protocol))
+
+
+def _after_steps(steps: int, turn: Deferred) -> Iterator[int]:
+    """Count work that is done, and resolve `turn` when the other clients have had their turns."""
+    yield steps
+    turn.resolve(OK)
+
+
+def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+    definition = server.accounts.check_for(client, at_exec=True)(args)  # The rules may have changed.
+    if isinstance(definition, ReplyError):
+        return definition
+    if definition.name == b"MONITOR":
+        return ReplyError("ERR", "MONITOR isn't allowed for DENY BLOCKING client")
+    if definition.name == b"CLIENT|REPLY" and args[2].lower() != b"on":
+        return ReplyError("ERR", "a transaction cannot turn replies off. Send CLIENT REPLY before MULTI")
+    reply = server.execute_local(client, args, definition)
+    if isinstance(reply, Deferred):
+        server.unblock(client, None)  # WAIT does not wait inside of a transaction.
+        return reply.reply if reply.resolved else reply
+    return reply
+
+
+def _after(first: LocalReply, then: Callable[[Reply], LocalReply]) -> LocalReply:
+    """Wait for the final reply of `first`, which may be a refusal. Continue with `then`."""
+    assert not isinstance(first, NoReply), "a command that waits has a reply"
+    if isinstance(first, Deferred):
+        return Ask(lambda replies: then(replies[0]), awaited=first)
+    if not isinstance(first, Ask):
+        return then(first)
+    return Ask(
+        lambda replies: _after(first.answered(replies), then),
+        writes=first.writes,
+        reads=first.reads,
+        awaited=first.awaited,
+        refused=lambda error: _after(first.refused(error), then),
+    )

@@ -1,0 +1,66 @@
+"""SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE and SHUTDOWN.
+
+A write is on the disks of a majority before its reply, so nobody needs these commands to keep data. Backup
+scripts send them, and wait for LASTSAVE or INFO to change. Here a save writes the node's state to disk and
+deletes the log entries that the state contains.
+"""
+
+from respraft.engine.definition import (
+    ADMIN,
+    ALLOW_BUSY,
+    FAST,
+    LOADING,
+    NO_ASYNC_LOADING,
+    NO_MULTI,
+    NO_SCRIPT,
+    STALE,
+    Args,
+    command,
+)
+from respraft.resp.errors import ReplyError, syntax_error
+from respraft.resp.replies import Reply, SimpleString
+from respraft.server.commands.views import NO_REPLY, ClientView, NoReply, ServerView
+from respraft.server.runtime.deferred import Deferred
+
+
+@command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI)
+def save(server: ServerView, _client: ClientView, _args: Args) -> Deferred:
+    """Write the state to disk. The reply comes when that is done."""
+    return server.snapshot_now()
+
+
+@command("BGSAVE", arity=-1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING)
+def bgsave(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Begin to write the state to disk."""
+    if len(args) > 1 and (len(args) > 2 or args[1].lower() != b"schedule"):
+        raise syntax_error()
+    server.snapshot_now()
+    return SimpleString("Background saving started")
+
+
+@command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING)
+def bgrewriteaof(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Begin to shorten the log."""
+    server.snapshot_now()
+    return SimpleString("Background append only file rewriting started")
+
+
+@command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST)
+def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return when the state was last written to disk, in Unix seconds."""
+    return server.last_save_s
+
+
+@command("SHUTDOWN", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY)
+def shutdown(server: ServerView, _client: ClientView, args: Args) -> Reply | NoReply:
+    """Stop this node as SIGTERM does. The connection is closed without a reply."""
+    options = {word.lower() for word in args[1:]}
+    if not options <= {b"save", b"nosave", b"now", b"force", b"abort"} or {b"save", b"nosave"} <= options:
+        raise syntax_error()
+    if b"abort" in options:
+        if len(options) > 1:
+            raise syntax_error()
+        raise ReplyError("ERR", "No shutdown in progress.")
+    if not server.shut_down():
+        raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
+    return NO_REPLY

@@ -1,0 +1,238 @@
+"""SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE, their opposites, and PUBSUB."""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import Final
+
+from respraft.engine.definition import (
+    ALL,
+    LOADING,
+    NO_SCRIPT,
+    PUBSUB,
+    STALE,
+    Args,
+    Definition,
+    Kind,
+    command,
+)
+from respraft.engine.documentation import help_reply
+from respraft.engine.glob import compile_glob
+from respraft.resp.errors import ReplyError, wrong_arity
+from respraft.resp.replies import RESP2, Encoded, Push, Reply, Several, encode_all
+from respraft.server.clients.pause import Check
+from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END, Names
+from respraft.server.runtime.deferred import Deferred
+
+_FLAGS = PUBSUB | NO_SCRIPT | LOADING | STALE
+
+NAMES_MAX: Final = 100_000
+"""Names in one command. Some clients send all their channels in one SUBSCRIBE when they connect again."""
+
+_HELP: Final = (
+    "CHANNELS [<pattern>]",
+    "    Return the currently active channels matching a <pattern> (default: '*').",
+    "NUMPAT",
+    "    Return number of subscriptions to patterns.",
+    "NUMSUB [<channel> ...]",
+    "    Return the number of subscribers for the specified channels, excluding",
+    "    pattern subscriptions(default: no channels).",
+    "SHARDCHANNELS [<pattern>]",
+    "    Return the currently active shard level channels matching a <pattern> (default: '*').",
+    "SHARDNUMSUB [<shardchannel> ...]",
+    "    Return the number of subscribers for the specified shard level channel(s)",
+)
+
+
+@command("SUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX)
+def subscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """Get the messages of channels."""
+    return _subscribe(server, client, args, server.subscriptions.channels)
+
+
+@command("PSUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX)
+def psubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """Get the messages of all channels that match patterns."""
+    return _subscribe(server, client, args, server.subscriptions.patterns)
+
+
+@command("SSUBSCRIBE", arity=-2, flags=_FLAGS, elements_max=NAMES_MAX, keys=ALL)
+def ssubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """Get the messages of shard channels."""
+    return _subscribe(server, client, args, server.subscriptions.shard_channels)
+
+
+@command("UNSUBSCRIBE", arity=-1, flags=_FLAGS, elements_max=NAMES_MAX)
+def unsubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """End subscriptions to channels, or to all channels."""
+    return _unsubscribe(server, client, args, server.subscriptions.channels)
+
+
+@command("PUNSUBSCRIBE", arity=-1, flags=_FLAGS, elements_max=NAMES_MAX)
+def punsubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """End subscriptions to patterns, or to all patterns."""
+    return _unsubscribe(server, client, args, server.subscriptions.patterns)
+
+
+@command("SUNSUBSCRIBE", arity=-1, flags=_FLAGS, elements_max=NAMES_MAX, keys=ALL)
+def sunsubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """End subscriptions to shard channels, or to all shard channels."""
+    return _unsubscribe(server, client, args, server.subscriptions.shard_channels)
+
+
+@command("PUBSUB|CHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE)
+def channels(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """Return the channels that have subscribers."""
+    return _matching(server, client, server.subscriptions.channels, args)
+
+
+@command("PUBSUB|SHARDCHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE)
+def shardchannels(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
+    """Return the shard channels that have subscribers."""
+    return _matching(server, client, server.subscriptions.shard_channels, args)
+
+
+@command("PUBSUB|NUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE)
+def numsub(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return how many subscribers channels have."""
+    return _counts(server, server.subscriptions.channels, args[2:])
+
+
+@command("PUBSUB|SHARDNUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE)
+def shardnumsub(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return how many subscribers shard channels have."""
+    return _counts(server, server.subscriptions.shard_channels, args[2:])
+
+
+@command("PUBSUB|NUMPAT", arity=2, flags=PUBSUB | LOADING | STALE)
+def numpat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return how many different patterns have subscribers."""
+    return len(list(server.subscriptions.names_of_all(server.subscriptions.patterns)))
+
+
+@command("PUBSUB|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("PUBSUB", _HELP)
+
+
+def _ping(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+    if len(args) > 2:
+        raise wrong_arity("ping")
+    return [b"pong", args[1] if len(args) == 2 else b""]
+
+
+PING = Definition(name=b"PING", arity=-1, kind=Kind.LOCAL, function=_ping)
+"""PING of a subscriber that speaks RESP2. It looks like a message."""
+
+ALLOWED = frozenset(
+    b"SUBSCRIBE PSUBSCRIBE SSUBSCRIBE UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE QUIT RESET RAFT.WATCH "
+    b"RAFT.UNWATCH".split()
+)
+"""Commands that a subscriber may send in RESP2, besides PING."""
+
+
+def check_subscriber(check: Check, args: Args) -> Definition | ReplyError:
+    """Check a command of a subscriber. In RESP2 messages look like replies, so few commands are allowed."""
+    definition = check(args)
+    if isinstance(definition, ReplyError) or definition.name in ALLOWED:
+        return definition
+    if definition.name == PING.name:
+        return PING
+    text = definition.full_name
+    return ReplyError(
+        "ERR",
+        f"Can't execute '{text}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed "
+        "in this context",
+    )
+
+
+def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
+    word = args[0].lower()
+
+    def begin(wanted: Args) -> list[Reply]:
+        replies: list[Reply] = []
+        for name in wanted:
+            try:
+                server.subscriptions.subscribe(client, names, name)
+            except ReplyError as error:
+                return [*replies, error.caught()]
+            replies.append(Push([word, name, server.subscriptions.count(client, names)]))
+        return replies
+
+    return _in_portions(server, client, args[1:], begin)
+
+
+def _unsubscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
+    word = args[0].lower()
+
+    def end(wanted: Args) -> list[Reply]:
+        replies: list[Reply] = []
+        for name in wanted:
+            server.subscriptions.unsubscribe(client, names, name)
+            replies.append(Push([word, name, server.subscriptions.count(client, names)]))
+        return replies
+
+    wanted = args[1:] or names.of(client)
+    if not wanted:
+        return Several([Push([word, None, server.subscriptions.count(client, names)])])
+    return _in_portions(server, client, wanted, end)
+
+
+def _in_portions(
+    server: ServerView, client: ClientView, wanted: Args, change: Callable[[Args], list[Reply]]
+) -> Reply | Deferred:
+    """Change subscriptions, and return the confirmations. Many names are divided, so that others can work."""
+    if len(wanted) <= NAMES_AT_ONCE:
+        return Several(change(wanted))
+    reply = Deferred()
+
+    def work() -> Iterator[int]:
+        for start in range(0, len(wanted), NAMES_AT_ONCE):
+            if not client.connected:
+                return
+            replies = change(wanted[start : start + NAMES_AT_ONCE])
+            client.push(encode_all(replies, client.protocol))
+            if isinstance(replies[-1], ReplyError):
+                break
+            yield STEPS_TO_END * len(replies)
+        client.renew_check()
+        reply.resolve(Several([]))
+
+    server.long_work.add(work())
+    return reply
+
+
+def _matching(server: ServerView, client: ClientView, names: Names, args: Args) -> Reply | Deferred:
+    if len(args) > 3:
+        raise wrong_arity(b"|".join(args[:2]).decode().lower())
+    matches = compile_glob(args[2]) if len(args) == 3 else bool
+    found = server.subscriptions.names_of_all(names)
+    if not server.subscriptions.has_many(names):
+        return sorted(filter(matches, found))
+    reply = Deferred()
+    server.long_work.add(_list(client, reply, found, matches))
+    return reply
+
+
+def _list(
+    client: ClientView, reply: Deferred, names: Iterator[bytes], matches: Callable[[bytes], bool]
+) -> Iterator[int]:
+    """Reply with the names that match. Yield the steps of each portion."""
+    parts: list[bytes] = []
+    count = 0
+    while client.connected and (portion := list(islice(names, NAMES_AT_ONCE))):
+        try:
+            found: list[Reply] = [name for name in portion if matches(name)]
+        except ReplyError as error:
+            reply.resolve(error.caught())
+            return
+        count += len(found)
+        parts.append(encode_all(found, RESP2))
+        yield len(portion)
+    data = b"*%d\r\n%b" % (count, b"".join(parts))
+    reply.resolve(Encoded(data, data))
+
+
+def _counts(server: ServerView, names: Names, wanted: Iterable[bytes]) -> Reply:
+    return [part for name in wanted for part in (name, server.subscriptions.count_all(names, name))]

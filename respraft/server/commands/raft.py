@@ -1,0 +1,418 @@
+"""RAFT LEADER, SNAPSHOT, STATUS, TRANSFER_LEADER and HELP. The names are those of RedisRaft and uhaha."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from respraft.config import ConfigError, parse_address
+from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Function
+from respraft.engine.documentation import argument, help_reply, own_command
+from respraft.raft.configuration import Member
+from respraft.raft.message import NOBODY, NodeId
+from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember
+from respraft.replica.reconfiguration import ChangeDone
+from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
+from respraft.resp.replies import OK, Reply
+from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.stats.status import MemberStatus, SnapshotStatus
+
+# The RAFT commands have two spellings: RAFT NODE, and RAFT.NODE as in RedisRaft.
+
+
+def raft_command(
+    name: str, *, complexity: str, admin: bool = False, arguments: Sequence[dict[str, Any]] = ()
+) -> Callable[[Function], Function]:
+    """Define a RAFT command under both spellings (`own_command`).
+
+    Args:
+        name: The word after RAFT.
+        complexity: The complexity that COMMAND DOCS shows.
+        admin: Whether the command changes the cluster or the node.
+        arguments: Descriptions for COMMAND DOCS (`documentation.argument`). The function checks their number.
+    """
+    flags = NO_SCRIPT | LOADING | STALE | (ADMIN if admin else 0)
+
+    def define(function: Function) -> Function:
+        for full_name, words in ((f"RAFT|{name}", 2), (f"RAFT.{name}", 1)):
+            arity = -words if arguments else words
+            own_command(full_name, complexity=complexity, arguments=arguments, arity=arity, flags=flags)(
+                function
+            )
+        return function
+
+    return define
+
+
+def split_words(args: Args) -> tuple[str, list[bytes]]:
+    """Return the command's name as errors spell it, and its arguments."""
+    if args[0].upper() == b"RAFT":
+        return f"raft|{args[1].decode().lower()}", args[2:]
+    return args[0].decode().lower(), args[1:]
+
+
+def node_id_of(word: bytes) -> NodeId:
+    """Return a node id, or raise the error that RedisRaft has for an invalid one."""
+    if not (word.isdigit() and 0 < int(word[:11]) < 1 << 31):
+        raise ReplyError("ERR", "invalid node id")
+    return int(word)
+
+
+# RAFT.CLUSTER, RAFT.NODE and RAFT.SERVER: they show and change the members of the cluster.
+#
+# INIT, JOIN, ADD and REMOVE have the names, replies and errors of RedisRaft. RAFT SERVER LIST is a command of
+# uhaha, a Raft framework for Go.
+
+
+CLUSTER_HELP: Final = (
+    "CLUSTER INIT [<cluster-id>]",
+    "    Create a cluster that has only this node. Return 'OK <cluster-id>'. The default id is random.",
+    "CLUSTER JOIN <host:port> [<host:port> ...] [ID <node-id>] [LEARNER]",
+    "    Join the cluster that has a member with this client address. Return OK when this node has caught",
+    "    up and has a vote. A learner receives all data and has no vote.",
+)
+NODE_HELP: Final = (
+    "NODE ADD <node-id>|0 <host:port> [LEARNER]",
+    "    Add the node that has this client address. 0 chooses an id that was never used. Return the node's",
+    "    id and the cluster's id.",
+    "NODE LIST",
+    "    Return id, addresses, role and connection of each member. The leader also returns the last log",
+    "    entry that each member has.",
+    "NODE MOVE <node-id> <peer host:port> [<client host:port>]",
+    "    Change the addresses of a node.",
+    "NODE PROMOTE <node-id>",
+    "    Give a learner a vote. It must have caught up.",
+    "NODE REMOVE <node-id>",
+    "    Remove a node. Its id is never used again. This also removes a node that is still catching up.",
+    "SERVER LIST",
+    "    Return id, client address, role and voter of each member.",
+)
+
+
+@raft_command(
+    "CLUSTER",
+    complexity="O(1) for INIT; JOIN waits until this node has caught up",
+    admin=True,
+    arguments=[
+        argument(
+            "operation",
+            "oneof",
+            parts=[
+                argument("init", "block", token="INIT", parts=[argument("cluster-id", optional=True)]),
+                argument(
+                    "join",
+                    "block",
+                    token="JOIN",
+                    parts=[
+                        argument("address", multiple=True),
+                        argument("node-id", "integer", token="ID", optional=True),
+                        argument("learner", "pure-token", token="LEARNER", optional=True),
+                    ],
+                ),
+            ],
+        )
+    ],
+)
+def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
+    """Create a cluster that has only this node, or join an existing cluster."""
+    name, words = split_words(args)
+    word, rest = _subcommand(name, words)
+    if word == "INIT":
+        if len(rest) > 1:
+            raise wrong_arity(f"{name}|init")
+        return server.cluster.found(_text(rest[0]) if rest else "")
+    if word == "JOIN":
+        rest, options = _options(rest, {b"ID": 1, b"LEARNER": 0})
+        if not rest:
+            raise wrong_arity(f"{name}|join")
+        node_id = node_id_of(options[b"ID"][0]) if b"ID" in options else NOBODY
+        addresses = [_address(each) for each in rest]
+        return server.cluster.join(addresses, node_id, voter=b"LEARNER" not in options)
+    raise _unknown(name, word)
+
+
+@raft_command(
+    "NODE",
+    complexity="O(N) where N is the number of members; waits for the change",
+    admin=True,
+    arguments=[
+        argument("operation"),
+        argument("node-id", "integer", optional=True),
+        argument("address", optional=True, multiple=True),
+    ],
+)
+def node(server: ServerView, client: ClientView, args: list[bytes]) -> Reply | Deferred:
+    """Add, list, move, promote and remove members of the cluster."""
+    name, words = split_words(args)
+    word, rest = _subcommand(name, words)
+    if word == "ADD":
+        return _add(server, name, rest)
+    if word == "LIST" and not rest:
+        return [_member_row(server, member) for member in server.raft_status().members]
+    if word == "MOVE" and len(rest) in (2, 3):
+        peer, moved_client = _address(rest[1]), _address(rest[2]) if len(rest) > 2 else ""
+        return server.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
+    if word == "PROMOTE" and len(rest) == 1:
+        return server.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
+    if word == "REMOVE" and len(rest) == 1:
+        return server.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
+    if word in ("LIST", "MOVE", "PROMOTE", "REMOVE"):
+        raise wrong_arity(f"{name}|{word.lower()}")
+    raise _unknown(name, word)
+
+
+@raft_command(
+    "SERVER",
+    complexity="O(N) where N is the number of members",
+    arguments=[argument("list", "pure-token", token="LIST")],
+)
+def server_list(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
+    """List the members of the cluster."""
+    name, words = split_words(args)
+    word, rest = _subcommand(name, words)
+    if word != "LIST" or rest:
+        raise _unknown(name, word)
+    status = server.raft_status()
+    return [
+        {
+            b"id": member.id,
+            b"address": member.client.encode(),
+            b"leader": member.id == status.leader_id,
+            b"voter": member.voter,
+        }
+        for member in status.members
+    ]
+
+
+def _add(server: ServerView, name: str, rest: list[bytes]) -> Deferred:
+    """Run ADD. An operator sends `id|0 client`. A node that joins sends `id|0 peer client INCARNATION
+    hex`."""
+    rest, options = _options(rest, {b"INCARNATION": 1, b"REPLACES": 1, b"LEARNER": 0})
+    if len(rest) != (3 if b"INCARNATION" in options else 2):
+        raise wrong_arity(f"{name}|add")
+    node_id = NOBODY if rest[0] == b"0" else node_id_of(rest[0])
+    voter = b"LEARNER" not in options
+    if b"INCARNATION" not in options:
+        return server.cluster.invite(_address(rest[1]), node_id, voter=voter)
+    member = Member(
+        node_id, _address(rest[1]), _address(rest[2]), _incarnation(options[b"INCARNATION"][0]), voter
+    )
+    replaces = node_id_of(options[b"REPLACES"][0]) if b"REPLACES" in options else NOBODY
+    cluster_id = server.raft_status().cluster_id.encode()
+
+    def added(done: ChangeDone) -> Reply:
+        return [done.node_id, cluster_id]
+
+    return server.cluster.change(AddMember(member, replaces), added)
+
+
+def _member_row(server: ServerView, member: MemberStatus) -> dict[bytes, Any]:
+    return {
+        b"id": member.id,
+        b"peer": member.peer.encode(),
+        b"client": member.client.encode(),
+        b"role": _role(member, server.raft_status().leader_id),
+        b"becoming": member.becoming.encode() or None,
+        b"match_index": member.match_index,
+        b"connected": member.connected,
+    }
+
+
+def _role(member: MemberStatus, leader_id: NodeId) -> bytes:
+    if member.id == leader_id:
+        return b"leader"
+    return b"voter" if member.voter else b"learner"
+
+
+def _ok(_done: ChangeDone) -> Reply:
+    return OK
+
+
+def _subcommand(name: str, words: list[bytes]) -> tuple[str, list[bytes]]:
+    if not words:
+        raise wrong_arity(name)
+    return _text(words[0]).upper(), words[1:]
+
+
+def _unknown(name: str, word: str) -> ReplyError:
+    return ReplyError("ERR", f"unknown subcommand '{word[:32]}' of {name}. Try RAFT.HELP.")
+
+
+def _options(words: list[bytes], known: dict[bytes, int]) -> tuple[list[bytes], dict[bytes, list[bytes]]]:
+    """Separate the options from the other words. `known` says how many words follow each option."""
+    rest: list[bytes] = []
+    options: dict[bytes, list[bytes]] = {}
+    place = 0
+    while place < len(words):
+        option = words[place].upper()
+        place += 1
+        if option not in known:
+            rest.append(words[place - 1])
+            continue
+        end = place + known[option]
+        if option in options or end > len(words):
+            raise syntax_error()
+        options[option] = words[place:end]
+        place = end
+    return rest, options
+
+
+def _incarnation(word: bytes) -> int:
+    try:
+        number = int(word, 16)
+    except ValueError:
+        number = 0
+    if not 0 < number < 1 << 64:
+        raise ReplyError("ERR", "invalid incarnation")
+    return number
+
+
+def _address(word: bytes) -> str:
+    text = _text(word)
+    try:
+        parse_address(text)
+    except ConfigError as error:
+        raise ReplyError("ERR", f"invalid node address: {error}") from error
+    return text
+
+
+def _text(word: bytes) -> str:
+    return word.decode("ascii", "replace")
+
+
+_HELP: Final = (
+    "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END",
+    "    Download a snapshot of the data. Use the program `respraft backup`, which sends these commands.",
+    *CLUSTER_HELP,
+    "EVENTS [<count>] [JSON]",
+    "    Return the last events of this node, the newest one at the end. Repeated log lines are one event.",
+    "LEADER",
+    "    Return the client address of the leader as this node knows it, or nil. The leader may have changed",
+    "    since.",
+    *NODE_HELP,
+    "SNAPSHOT NOW",
+    "    Write the state of this node to disk, and remove the log entries that it contains. Entries that",
+    "    connected followers still need stay. The node does this by itself after raft.compact_bytes of log.",
+    "    Return OK when done.",
+    "SNAPSHOT LIST",
+    "    Return the states that this node keeps, the present one first: the last log entry that each of them",
+    "    contains on disk, its size, and the nodes that receive a snapshot of it.",
+    "STATUS",
+    "    Return the state of this node, and of the cluster as this node sees it. Only the leader knows the",
+    "    match_index of a member; other nodes return nil. INFO raft has more fields.",
+    "TRANSFER_LEADER [<node-id>]",
+    "    Transfer leadership to the node with this id. Without an id, the leader chooses the voter with the",
+    "    longest log. Return OK when the new leader leads. If this takes longer than an election timeout,",
+    "    return 'ERR transfer timed out'; then the old leader may still lead.",
+)
+
+
+@raft_command("LEADER", complexity="O(1)")
+def leader(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Get the client address of the leader, or nil if no leader is known."""
+    return _address_reply(server.raft_status().leader_addr)
+
+
+@raft_command("STATUS", complexity="O(N) where N is the number of members")
+def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Get the state of this node, and of the cluster as this node sees it.
+
+    The reply is a map. In RESP2 the map and each member in it are flat lists of names and values.
+    """
+    node = server.raft_status()
+    return {
+        b"node_id": node.node_id,
+        b"replaces": _node(node.replaces),
+        b"cluster_id": node.cluster_id.encode(),
+        b"state": node.state.encode("ascii"),
+        b"role": node.role.encode("ascii"),
+        b"term": node.term,
+        b"leader_id": _node(node.leader_id),
+        b"leader_addr": _address_reply(node.leader_addr),
+        b"voted_for": _node(node.voted_for),
+        b"first_index": node.first_index,
+        b"last_index": node.last_index,
+        b"last_term": node.last_term,
+        b"commit_index": node.commit_index,
+        b"applied_index": node.applied_index,
+        b"feature_level": node.feature_level,
+        b"membership": node.membership.encode("ascii"),
+        b"next_node_id": node.next_node_id,
+        b"members": [_member(member) for member in node.members],
+    }
+
+
+@raft_command(
+    "TRANSFER_LEADER",
+    complexity="O(1); waits for the new leader, an election timeout at most",
+    admin=True,
+    arguments=[argument("node-id", "integer", optional=True)],
+)
+def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
+    """Transfer leadership to a node, or to the voter with the longest log."""
+    name, arguments = split_words(args)
+    if len(arguments) > 1:
+        raise wrong_arity(name)
+    return server.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
+
+
+@raft_command(
+    "SNAPSHOT",
+    complexity="O(N) where N is what was written since the last flush",
+    admin=True,
+    arguments=[
+        argument(
+            "action",
+            "oneof",
+            parts=[argument("now", "pure-token", token="NOW"), argument("list", "pure-token", token="LIST")],
+        )
+    ],
+)
+def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
+    """Write the state to disk and remove the log entries that it contains, or list the states on disk."""
+    name, arguments = split_words(args)
+    if len(arguments) != 1:
+        raise wrong_arity(name)
+    match arguments[0].upper():
+        case b"NOW":
+            return server.snapshot_now()
+        case b"LIST":
+            return [_snapshot(each) for each in server.snapshots()]
+        case _:
+            raise syntax_error()
+
+
+@raft_command("HELP", complexity="O(1)")
+def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("RAFT", _HELP)
+
+
+def _snapshot(each: SnapshotStatus) -> dict[bytes, Any]:
+    return {
+        b"id": each.number,
+        b"index": each.index,
+        b"term": each.term,
+        b"time_ms": each.time_ms,
+        b"size": each.size_bytes,
+        b"sent_to": list(each.sent_to),
+    }
+
+
+def _member(member: MemberStatus) -> dict[bytes, Any]:
+    return {
+        b"id": member.id,
+        b"peer": member.peer.encode(),
+        b"client": member.client.encode(),
+        b"voter": member.voter,
+        b"becoming": member.becoming.encode("ascii") or None,
+        b"match_index": member.match_index,
+        b"connected": member.connected,
+    }
+
+
+def _node(node_id: int) -> int | None:
+    return None if node_id == NOBODY else node_id
+
+
+def _address_reply(address: str | None) -> bytes | None:
+    return None if address is None else address.encode()

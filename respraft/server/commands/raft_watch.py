@@ -1,0 +1,46 @@
+"""RAFT.WATCH and RAFT.UNWATCH: follow the changes of keys (`server/pubsub/change_feed.py`)."""
+
+from respraft.engine.arguments import parse_from
+from respraft.engine.definition import LOADING, NO_MULTI, NO_SCRIPT, PUBSUB, STALE, Args
+from respraft.engine.documentation import argument, own_command
+from respraft.resp.errors import syntax_error
+from respraft.resp.replies import OK, Push, Reply
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+from respraft.server.pubsub.change_feed import REVISIONS, SETTING
+
+_FLAGS = PUBSUB | NO_SCRIPT | NO_MULTI | LOADING | STALE
+
+
+@own_command(
+    "RAFT.WATCH",
+    complexity="O(N) where N is the number of remembered changes",
+    arguments=[argument("pattern", "pattern"), argument("revision", "integer", token="FROM", optional=True)],
+    arity=-2,
+    flags=_FLAGS,
+)
+def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+    """Get the changes of keys that match a pattern, in order, without a gap after a disconnect."""
+    if len(args) not in (2, 4) or (len(args) == 4 and args[2].upper() != b"FROM"):
+        raise syntax_error()
+    after = parse_from(args[3], 0, "revision must be a number from 0 on") if len(args) == 4 else None
+
+    def begin() -> Reply:
+        known = server.history.watch(client, args[1], after)
+        return Push([b"raft.watch", args[1], known])
+
+    if server.settings()[SETTING]:
+        # A client may come from a node that is ahead of this one. It must not get again what it knows.
+        ahead = after is not None and after > server.history.newest
+        return Ask(lambda _replies: begin()) if ahead else begin()
+    # Nobody has watched before. All nodes begin to remember changes.
+    return Ask(
+        lambda replies: begin() if replies[0] == OK else replies[0],
+        writes=[[b"CONFIG", b"SET", SETTING.encode(), b"%d" % REVISIONS]],
+    )
+
+
+@own_command("RAFT.UNWATCH", complexity="O(1)", arity=1, flags=_FLAGS)
+def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """End RAFT.WATCH on this connection."""
+    server.history.forget(client)
+    return OK

@@ -1,0 +1,254 @@
+"""SENTINEL: clients in Sentinel mode find the leader, and follow it when it changes.
+
+Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
+master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from respraft.config import parse_address
+from respraft.engine.definition import ADMIN, LOADING, STALE, Args, Function
+from respraft.engine.documentation import argument, help_reply, own_command
+from respraft.engine.effects import MESSAGE
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
+from respraft.server.commands.cluster import host_and_port, node_name, with_certain_leader
+from respraft.server.commands.views import ClientView, ServerView
+from respraft.server.stats.status import MemberStatus, NodeStatus
+
+MASTER_NAME: Final = b"mymaster"
+"""The name that most clients are configured with. The cluster's id works as well."""
+
+_HELP: Final = (
+    "CKQUORUM <master-name>",
+    "    Check if the current Sentinel configuration is able to reach the quorum",
+    "    needed to failover a master and the majority needed to authorize the",
+    "    failover.",
+    "GET-MASTER-ADDR-BY-NAME <master-name>",
+    "    Return the ip and port number of the master with that name.",
+    "MASTER <master-name>",
+    "    Show the state and info of the specified master.",
+    "MASTERS",
+    "    Show a list of monitored masters and their state.",
+    "MYID",
+    "    Return the ID of the Sentinel instance.",
+    "REPLICAS <master-name>",
+    "    Show a list of replicas for this master and their state.",
+    "SENTINELS <master-name>",
+    "    Show a list of Sentinel instances for this master and their state.",
+    "SLAVES <master-name>",
+    "    The same as REPLICAS.",
+)
+
+
+def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
+    arguments = [argument("master-name")] if arity == 3 else []
+    flags = ADMIN | LOADING | STALE
+    return own_command(
+        f"SENTINEL|{name}", complexity="O(1)", group="sentinel", arguments=arguments, arity=arity, flags=flags
+    )
+
+
+@_sentinel("MASTERS", 2)
+@with_certain_leader
+def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return the leader, under each of its names."""
+    status = server.raft_status()
+    return [_master(status, name) for name in names_of(status)] if _leader(status) else []
+
+
+@_sentinel("MASTER", 3)
+@with_certain_leader
+def master(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return the leader."""
+    return _master(_known(server, args[2]), args[2])
+
+
+@_sentinel("GET-MASTER-ADDR-BY-NAME", 3)
+@with_certain_leader
+def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return host and port of the leader; nil for an unknown name."""
+    status = server.raft_status()
+    leader = _leader(status)
+    return list(host_and_port(leader.client)) if leader and args[2] in names_of(status) else NULL_ARRAY
+
+
+@_sentinel("REPLICAS", 3)
+@_sentinel("SLAVES", 3)
+@with_certain_leader
+def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return the nodes that do not lead."""
+    status = _known(server, args[2])
+    leader = _leader(status)
+    return [
+        _instance(status, member, b"slave")
+        | {
+            b"master-link-status": b"ok" if leader else b"err",
+            b"master-host": host_and_port(leader.client)[0] if leader else b"?",
+            b"master-port": host_and_port(leader.client)[1] if leader else b"0",
+            b"slave-priority": b"100",
+            b"slave-repl-offset": b"0",
+        }
+        for member in status.members
+        if member.id != status.leader_id and member.client
+    ]
+
+
+@_sentinel("SENTINELS", 3)
+def sentinels(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Return the other nodes, as each of them answers SENTINEL commands."""
+    status = _named(server, args[2])
+    return [
+        _instance(status, member, b"sentinel")
+        for member in status.members
+        if member.id != status.node_id and member.client
+    ]
+
+
+@_sentinel("CKQUORUM", 3)
+def ckquorum(server: ServerView, _client: ClientView, args: Args) -> Reply:
+    """Tell whether this node sees a majority."""
+    status = _named(server, args[2])
+    voters = [member for member in status.members if member.voter]
+    usable = len([member for member in voters if member.connected])
+    if usable <= len(voters) // 2:
+        raise ReplyError(
+            "NOQUORUM", f"{usable} usable Sentinels. Not enough available Sentinels to reach the majority"
+        )
+    return SimpleString(f"OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
+
+
+@_sentinel("MYID", 2)
+def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return a name of this node."""
+    status = server.raft_status()
+    return node_name(status.cluster_id, status.node_id)
+
+
+@_sentinel("HELP", 2)
+def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return help."""
+    return help_reply("SENTINEL", _HELP)
+
+
+def names_of(status: NodeStatus) -> list[bytes]:
+    """Return the names under which clients know the leader."""
+    return list(dict.fromkeys([MASTER_NAME, status.cluster_id.encode()]))
+
+
+def _leader(status: NodeStatus) -> MemberStatus | None:
+    return next(
+        (member for member in status.members if member.id == status.leader_id and member.client), None
+    )
+
+
+def _no_master() -> ReplyError:
+    return ReplyError("ERR", "No such master with that name")
+
+
+def _named(server: ServerView, name: bytes) -> NodeStatus:
+    """Return the status if the master has that name."""
+    status = server.raft_status()
+    if name not in names_of(status):
+        raise _no_master()
+    return status
+
+
+def _known(server: ServerView, name: bytes) -> NodeStatus:
+    """Return the status if the master has that name, and this node knows the leader."""
+    status = _named(server, name)
+    if not _leader(status):
+        raise _no_master()
+    return status
+
+
+def _master(status: NodeStatus, name: bytes) -> dict[bytes, Any]:
+    leader = _leader(status)
+    assert leader is not None, "the caller has checked this"
+    voters = len([member for member in status.members if member.voter])
+    return _instance(status, leader, b"master") | {
+        b"name": name,
+        b"config-epoch": b"%d" % status.term,
+        b"num-slaves": b"%d" % (len(status.members) - 1),
+        b"num-other-sentinels": b"%d" % (len(status.members) - 1),
+        b"quorum": b"%d" % (voters // 2 + 1),
+        b"failover-timeout": b"180000",
+        b"parallel-syncs": b"1",
+    }
+
+
+def _instance(status: NodeStatus, member: MemberStatus, role: bytes) -> dict[bytes, Any]:
+    """Return the fields that sentinels have for each server."""
+    host, port = host_and_port(member.client)
+    down = b"" if member.connected else b",s_down,disconnected"
+    return {
+        b"name": host + b":" + port,
+        b"ip": host,
+        b"port": port,
+        b"runid": node_name(status.cluster_id, member.id),
+        b"flags": role + down,
+        b"link-pending-commands": b"0",
+        b"link-refcount": b"1",
+        b"last-ping-sent": b"0",
+        b"last-ok-ping-reply": b"0",
+        b"last-ping-reply": b"0",
+        b"down-after-milliseconds": b"1000",
+        b"info-refresh": b"0",
+        b"role-reported": role,
+        b"role-reported-time": b"0",
+    }
+
+
+# `+switch-master`: tells subscribers in Sentinel mode that another node leads.
+
+
+CHANNEL: Final = b"+switch-master"
+
+LOOK_S: Final = 0.1
+"""How often this node looks who leads, while somebody has subscribed to anything."""
+
+
+class LeaderNews:
+    """Publishes each change of the leader to the subscribers of this node."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        status: Callable[[], NodeStatus],
+        publish: Callable[[Iterable[tuple[int, bytes, bytes]]], None],
+    ) -> None:
+        """Publish nothing before `start`.
+
+        Args:
+            loop: For the timer.
+            status: Returns the status of this node.
+            publish: Sends messages to the subscribers of this node.
+        """
+        self._loop = loop
+        self._status = status
+        self._publish = publish
+        self._leader = ""  # The client address of the last leader.
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Look who leads from now on."""
+        self._leader = ""
+        self._look()
+
+    def stop(self) -> None:
+        """End this."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def _look(self) -> None:
+        self._timer = self._loop.call_later(LOOK_S, self._look)
+        status = self._status()
+        leader = status.leader_addr
+        if leader and leader != self._leader:
+            if self._leader:
+                addresses = [f"{host} {port}" for host, port in map(parse_address, (self._leader, leader))]
+                text = " ".join(addresses).encode()
+                self._publish([(MESSAGE, CHANNEL, name + b" " + text) for name in names_of(status)])
+            self._leader = leader

@@ -1,0 +1,486 @@
+"""The commands of one client: from received bytes to groups of commands, and from replies back to bytes.
+
+    bytes ──> parser ──> queue ──> group ──> replica ──> replies ──> one write
+                                     └─ LOCAL commands are executed here, when no group is in flight
+
+**Order.** A client has at most one group in flight. Its later commands wait in the queue. So replies leave in
+the order of the commands. A group ends before a LOCAL command, because that may change the connection
+(SELECT, HELLO) or return facts about it. PING and ECHO are part of groups.
+
+**Speed.** All steps work on groups and not on single commands: one submission, one encoding, one write.
+
+**Fairness.** If a client sends few commands, or no other client waits, its commands are parsed and executed
+at once. Otherwise it waits for its turn (`server/runtime/scheduler.py`). The number of bytes and commands in
+one turn is limited.
+
+`socket.py` decides when the socket is read, and limits the memory that a client uses.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final
+
+from respraft.engine.acl_users import original
+from respraft.engine.definition import Definition
+from respraft.engine.scripting import WRITES
+from respraft.replica.answer import Answer
+from respraft.replica.command_group import CommandGroup
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP2, Reply, Several, encode_all
+from respraft.resp.requests import RequestLimits, RequestParser
+from respraft.server.clients.auth import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX, still_allowed
+from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.tracking import Tracking
+from respraft.server.commands import pubsub
+from respraft.server.commands.views import Ask, LocalReply, NoReply
+from respraft.server.connections.pipeline import RequestQueue, encode_with
+from respraft.server.connections.socket import ClientSocket, Owner
+from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
+
+LIGHT_COMMANDS: Final = 64
+"""A client with at most this many commands does not wait for others."""
+
+LOCAL_COMMANDS_MAX: Final = 64
+"""Maximum number of LOCAL and refused commands of one client in a turn."""
+
+NAME_BYTES_MAX: Final = 256
+"""A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
+
+_GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
+
+
+class ClientConnection(ClientSocket):
+    """One client. LOCAL commands see it as a `ClientView` (`server/commands/views.py`)."""
+
+    def __init__(self, owner: Owner, client_id: int, limits: RequestLimits) -> None:
+        """Wait for the transport.
+
+        Args:
+            owner: The server.
+            client_id: A number that no other client of this process has had.
+            limits: Limits for requests.
+        """
+        parser = RequestParser(limits)
+        most = owner.client_config.group_commands_max
+        self._slow_log = owner.slow_log
+        queue = RequestQueue(owner.table, parser, most, owner.slow_log.meter, owner.may_only_read)
+        super().__init__(owner, parser, queue)
+        self.id = client_id
+        self.name = b""
+        self.database = 0
+        self.lib_name = b""
+        self.lib_version = b""
+        self.created_ms = owner.now_ms
+        self.last_active_ms = owner.now_ms
+        self.last_command = b""
+        self.last_local = b""
+        self.show: Callable[[ClientConnection, list[Command]], None] | None = None
+        """Gets the commands of this client while somebody monitors them."""
+        self.stale_reads = False
+        self.no_evict = False
+        self.no_touch = False
+        self.commands_total = 0
+        self.input_bytes = 0
+        self.in_flight = False
+        """True while a group or a LOCAL command of this client waits for its replies."""
+        self.watch = Watch()
+        self.user = owner.accounts.default
+        self._asked_as = self.user
+        """The user when the group in flight was checked. Another object now: the rules have changed."""
+        self.tracking: Tracking | None = None
+        self._ask: Ask | None = None  # What the LOCAL command in flight waits for.
+        self._submitted = 0  # Number of commands in the group in flight.
+        self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
+        self._limits = limits
+        self._authenticated = True
+        self._stranger = False  # True: the client has never logged in, and has low limits.
+        self._turns = owner.turns
+        self._waits = False  # True: the client waits for its turn.
+
+    def __repr__(self) -> str:
+        return f"client {self.id} at {self.address}"
+
+    @property
+    def query_bytes(self) -> int:
+        """Size of the requests that have not been submitted."""
+        return self._queue.bytes + self._queue.input_bytes + self._parser.pending_bytes
+
+    @property
+    def transaction(self) -> Transaction | None:
+        """The commands since MULTI."""
+        return self._queue.transaction
+
+    @transaction.setter
+    def transaction(self, value: Transaction | None) -> None:
+        self._queue.transaction = value
+
+    @property
+    def authenticated(self) -> bool:
+        """Whether the client may run all commands. AUTH, HELLO and RESET set this."""
+        return self._authenticated
+
+    @authenticated.setter
+    def authenticated(self, value: bool) -> None:
+        self._authenticated = value
+        self.renew_check()
+        if value and self._stranger:
+            self._stranger = False
+            self._parser.limits = self._limits
+            self._owner.authenticated(self)
+
+    def renew_check(self) -> None:
+        """Decide again which commands the client may send."""
+        self._queue.check, self._queue.checks_each = self._check(), self._owner.pause.active
+
+    def _check(self) -> Callable[[Command], Definition | ReplyError]:
+        """Return what decides which commands the client may send now."""
+        owner = self._owner
+        check = owner.accounts.check_for(self)
+        if not self._authenticated:
+            check = owner.gate.check
+        elif self.protocol == RESP2 and (owner.subscriptions.has(self) or self in owner.history):
+            check = partial(pubsub.check_subscriber, check)
+        return owner.pause.check(self, check) if owner.pause.active else check
+
+    def hold(self) -> None:
+        """Allow only what `Gate` allows, until the client has logged in."""
+        self._stranger = True
+        self._parser.limits = LIMITS
+        self.authenticated = False
+
+    def close_after_reply(self) -> None:
+        """Execute no more commands, and close when the present replies are written."""
+        self._closing = True
+
+    def stop(self) -> None:
+        """Execute no more commands, answer those in flight, and close."""
+        self._closing = True
+        self._queue.clear()
+        if not self.in_flight:
+            self._when_idle()
+
+    # -- asyncio.Protocol ----------------------------------------------------------------------------
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
+        self._turns.answered(self._submitted)
+        self._submitted = 0
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Parse and execute requests, as far as this is fair to other clients."""
+        self._owner.effects.deliver_early()
+        if self._closing:
+            return
+        self.last_active_ms = self._owner.now_ms
+        self.input_bytes += len(data)
+        if self._stranger:
+            data = self._hear_stranger(data)
+            if not data:
+                return
+        queue = self._queue
+        self._turns.spend(queue.receive(data))
+        self.advance()
+        if self._reading and (queue.full or self._owner.congested(self)):
+            self._pause_reading()
+        elif self._turns.exhausted and not self._waits:
+            # Otherwise the event loop could read up to 8 MB from this socket before it does anything else.
+            self._pause_reading()
+            self._wait_for_turn()
+        pending = self._parser.pending_bytes
+        if pending > self._owner.client_config.query_buffer_bytes_max:
+            self._warn("closed: a request is longer than client.query_buffer_bytes_max")
+            self.abort()
+        elif pending or self.held_bytes or not queue.empty:
+            self._weigh()
+
+    def eof_received(self) -> bool:
+        """Note that no more data comes. Return True to keep the connection until all is answered."""
+        self._ended = True
+        self.end_wait()
+        return self.in_flight or not self._queue.empty
+
+    def _hear_stranger(self, data: bytes) -> bytes:
+        """Execute commands until the client has logged in. Return the data after the password.
+
+        The commands are parsed one by one, because other limits apply to the data after the password.
+        """
+        gate = self._owner.gate
+        while self.commands_total < gate.commands_max:
+            command, rest = self._parser.feed_one(data[:INPUT_BYTES_MAX])
+            data = rest + data[INPUT_BYTES_MAX:]
+            if command is None:
+                break
+            self._queue.add([command], 0)
+            self._proceed()
+            if self.authenticated:
+                return data
+            if self._closing:
+                return b""
+        else:
+            self._warn("closed: it has sent too many commands without the password")
+            self.stop()
+            return b""
+        if self._parser.error is not None:
+            self._close_after_violation()
+        elif self.input_bytes > INPUT_BYTES_MAX or self.output_bytes > OUTPUT_BYTES_MAX:
+            self._warn("closed: it has sent too much data without the password, or reads no replies")
+            self.abort()
+        return b""
+
+    # -- Turns ---------------------------------------------------------------------------------------
+
+    def advance(self) -> None:
+        """Parse and execute requests: at once if this is fair, or else when it is this client's turn."""
+        turns, queue = self._turns, self._queue
+        while self._may_run:
+            if queue.empty:
+                if self._ended or self._parser.error is not None:
+                    self._when_idle()
+                return
+            if not turns.free and (turns.exhausted or not self._has_little):
+                self._wait_for_turn()
+                return
+            self._work()
+
+    def take_turn(self) -> None:
+        """Do the work of one turn."""
+        self._waits = False
+        if self._may_run:
+            self._work()
+            self.advance()
+        if not self._reading:
+            self.resume_reading()
+
+    @property
+    def _may_run(self) -> bool:
+        return self._writable and not (self.in_flight or self._waits or self._closing)
+
+    @property
+    def _has_little(self) -> bool:
+        return not self._queue.input_bytes and len(self._queue.commands) <= LIGHT_COMMANDS
+
+    def _wait_for_turn(self) -> None:
+        self._waits = True
+        self._turns.add(self, first=self._has_little)
+
+    def _work(self) -> None:
+        """Parse and execute as much as one turn allows."""
+        if self._queue.input_bytes:
+            self._turns.spend(self._queue.fill())
+        if self._queue.commands:
+            self._proceed()
+
+    # -- Groups --------------------------------------------------------------------------------------
+
+    def _proceed(self) -> None:
+        """Execute LOCAL commands, or submit the next group. There must be no group in flight."""
+        queue = self._queue
+        commands = queue.commands
+        total = len(commands)
+        taken = 0
+        out: list[bytes] = []
+        local_commands = 0
+        local_begin_s = 0.0
+        clock_s = self._turns.clock_s
+        while taken < total and not self._closing:
+            # CLIENT REPLY SKIP concerns only the next command.
+            if queue.transaction is not None:
+                queued = queue.collect(taken)
+                if queued:
+                    taken += len(queued)
+                    out.append(self._encode(queued))
+                    continue
+            following, count = queue.next_group(self, taken, alone=self.reply_mode == "skip")
+            taken += count
+            if isinstance(following, CommandGroup):
+                refusal = self._submit(following, count)
+                if refusal is None:
+                    break
+                out.append(self._encode([refusal] * following.count, ran=0))
+            else:
+                if not local_commands:
+                    local_begin_s = clock_s()
+                local_commands += 1
+                data = self._run_local(following, commands[taken - 1])
+                if data is None:
+                    break
+                out.append(data)
+                if local_commands >= LOCAL_COMMANDS_MAX or clock_s() - local_begin_s >= LOCAL_S_MAX:
+                    break
+        if local_commands:
+            self._turns.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
+            self._owner.subscriptions.neighbours.tell_changes()  # Before SUBSCRIBE has its reply.
+        if out and self._transport is not None:
+            self._send(self._transport, b"".join(out))
+        self.commands_total += taken
+        if taken:
+            self.last_command = commands[taken - 1][0][:NAME_BYTES_MAX]
+            if self.show is not None:
+                self.show(self, commands[:taken])
+        queue.drop(taken)
+        if self._closing and not self.in_flight:
+            self._when_idle()
+
+    def _submit(self, group: CommandGroup, count: int) -> ReplyError | None:
+        """Submit a group that was made of `count` commands of the client. Return None, or a refusal."""
+        refusal = self._owner.submit(group)
+        if refusal is not None:
+            return self._owner.refusal_error(refusal)
+        self.in_flight = True
+        self._asked_as = self.user
+        self._submitted = count
+        if self.tracking is not None:
+            self._owner.tracking.submitted(self, group)
+        self._turns.submitted(count)
+        self._group = group
+        return None
+
+    def _encode(self, replies: Sequence[Reply], ran: int | None = None) -> bytes:
+        """Return the bytes for replies, as CLIENT REPLY and MULTI have it.
+
+        Args:
+            replies: In order.
+            ran: So many are from commands that have run. None: all.
+        """
+        mode = self.reply_mode
+        if mode == "skip":
+            self.reply_mode = "on"
+        if mode != "on":  # Confirmations of subscriptions are messages, and no replies.
+            return encode_all([reply for reply in replies if isinstance(reply, Several)], self.protocol)
+        announced, self._queue.announced = self._queue.announced, []
+        if announced:
+            data = encode_with(announced, replies, len(replies) if ran is None else ran, self.protocol)
+        else:
+            data = encode_all(replies, self.protocol)
+        self._owner.errors.count(replies, data)
+        return data
+
+    def _run_local(self, definition: Definition | ReplyError, args: Command) -> bytes | None:
+        """Execute a LOCAL command, and return the bytes of its reply. None: the reply comes later."""
+        if self.tracking is not None:
+            self._owner.tracking.runs_local(self, definition, args)
+        if isinstance(definition, ReplyError):
+            reply: LocalReply = definition
+        else:
+            self.last_local = definition.name
+            reply = self._owner.execute_local(self, args, definition)
+            if definition.waits is None:  # BLPOP and the like change nothing in the connection.
+                self.renew_check()
+        return self._conclude(reply)
+
+    def _conclude(self, reply: LocalReply) -> bytes | None:
+        """Return the bytes of the reply to a LOCAL command. None: the command waits for something first."""
+        while isinstance(reply, Ask):
+            refusal = None
+            if reply.awaited is None:
+                reads = [(len(reply.writes), read) for read in reply.reads]
+                size = sum([len(word) for args in (*reply.writes, *reply.reads) for word in args])
+                refusal = self._submit(CommandGroup(self, self.database, list(reply.writes), reads, size), 1)
+            else:
+                self._await(reply.awaited)
+            if refusal is None:
+                self._ask = reply
+                return None
+            reply = reply.refused(refusal)
+        if isinstance(reply, Deferred):
+            self._await(reply)
+            return None
+        return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
+
+    def _await(self, reply: Deferred) -> None:
+        """Answer the client when a reply is there."""
+        self.in_flight = True
+        self._queue.waits = True
+        self.resume_reading()
+        # `_proceed` must end before the reply is handled, even if the reply is already there.
+        reply.when_resolved(lambda reply: self._owner.answer_soon(Answer(self, 1, (reply,))))
+        if self._ended:
+            self.end_wait()
+
+    def answer(self, answer: Answer) -> None:
+        """Write the replies to the group in flight, and continue with the next commands."""
+        self.in_flight = self._queue.waits = False
+        self._turns.answered(self._submitted)
+        self._submitted = 0
+        group, self._group = self._group, None
+        if self._transport is None:
+            return
+        if self.tracking is not None:
+            self._owner.tracking.answered(self, answer)
+        if self._slow_log.without_client and group is not None:
+            self._slow_log.answered(self, group)
+        ask, self._ask = self._ask, None
+        replies = answer.replies
+        if len(replies) == 1 and replies[0] is WRITES:
+            assert group is not None, "this is the reply to it"
+            self.run_again(original(group.reads[0][1]))
+            return
+        error = None if answer.refusal is None else self._owner.refusal_error(answer.refusal)
+        if ask is not None:
+            data = self._conclude(ask.answered(replies) if error is None else ask.refused(error))
+            self.renew_check()
+        elif error is not None:
+            data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
+        elif self.user is not self._asked_as and group is not None:
+            data = self._encode(still_allowed(group, replies, self._queue.check))
+        elif replies and replies[0] is _GONE:
+            self._queue.clear()
+            data = b""
+        else:
+            data = self._encode(replies)
+        if data is None:
+            return
+        unrun = answer.unrun
+        if unrun:  # These reads would have been too much work at once. Submit them again.
+            self._queue.put_back(unrun)
+            self.commands_total -= len(unrun)
+        self._queue.adapt(len(data), answer.count)
+        if self.tracking is None or self.tracking.redirect:
+            self._reply(data)
+        else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
+            self.in_flight = True
+            self.hold_messages()
+            self._owner.effects.when_delivered().when_resolved(partial(self._reply_with_messages, data))
+
+    def _reply_with_messages(self, data: bytes, _delivered: Reply) -> None:
+        self.in_flight = False
+        self._reply(data + self._release_messages())
+
+    def _reply(self, data: bytes) -> None:
+        """Write replies, and continue with the next commands."""
+        if self._transport is None:
+            return
+        self.output_bytes_total += len(data)
+        if data:
+            self._send(self._transport, data)
+        if not self._queue.empty and not self._closing:
+            self.advance()
+        else:
+            self._when_idle()
+        if self.held_bytes:
+            self._weigh()
+        if not self._reading:
+            self.resume_reading()
+
+    def run_again(self, args: Command) -> None:
+        """Run a command that CLIENT PAUSE has held back, and continue with the next commands."""
+        self.in_flight = self._queue.waits = False
+        self.commands_total -= 1
+        self._queue.commands.insert(0, args)
+        if self._closing:
+            self._when_idle()
+        else:
+            self.advance()
+        self.resume_reading()
+
+    def end_wait(self) -> None:
+        """Let a client wait no longer for a key, for other nodes or for the end of a pause. It has probably
+        gone, or its user was deleted. Unless it gets an element at this moment, its commands are dropped."""
+        if self in self._owner.pause:
+            self._owner.pause.leave(self)
+            self._owner.answer_soon(Answer(self, 1, (_GONE,)))
+        else:
+            self._owner.unblock(self, _GONE)

@@ -1,0 +1,457 @@
+"""The waiting requests of one client, and how they become groups.
+
+    received bytes ──> parser ──> commands ──> groups
+
+Bytes are only parsed when their commands are needed, because a small command takes ten times as much memory
+as its bytes. The work for parsing at one time is limited, because a client may send thousands of lines
+without a command.
+
+A group ends before a LOCAL command (`connection.py` says why). Its maximum number of commands depends on the
+size of earlier replies.
+
+Commands after MULTI go to the open transaction (`collect`). If the whole transaction is already here, as from
+a pipeline, it becomes one command of a group at once. If it has only one command, and this command writes,
+the group gets the command without a transaction. The effect is equal, and each node has less work.
+
+The size of requests includes their headers. If few bytes wait, the size of a group is an estimate.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Final
+
+from respraft.engine.acl_users import DEFAULT, all_attributed, attributed, original
+from respraft.engine.command_stats import Meter
+from respraft.engine.definition import CALLS, Definition, Kind
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction, encode_transaction
+from respraft.engine.table import CommandTable
+from respraft.replica.columns import ALIKE_MIN, columns_of
+from respraft.replica.command_group import CommandGroup
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import QUEUED, Reply, encode_all
+from respraft.resp.requests import RequestParser
+from respraft.server.clients.multi import AT_ONCE, Transaction
+from respraft.server.commands.views import ClientView
+
+# Transactions that have arrived completely, as from a pipeline: each one is one command of a group.
+#
+# The client gets the replies to MULTI and to the queued commands together with the reply to EXEC.
+
+
+_MULTI: Final = b"+OK\r\n"
+_QUEUED: Final = b"+QUEUED\r\n"
+_ONE_REPLY: Final = b"*1\r\n"
+"""What is in front of the only reply of a transaction."""
+
+
+@dataclass(slots=True)
+class WholeTransaction:
+    """What the replies need to know of a transaction."""
+
+    position: int
+    """Of its command in the group."""
+    count: int
+    """How many commands it has."""
+    single: bool
+    """The group has its only command, and no transaction around it, because the effect is equal."""
+
+
+def encode_with(
+    transactions: Sequence[WholeTransaction], replies: Sequence[Reply], ran: int, protocol: int
+) -> bytes:
+    """Return the bytes of the replies to a group.
+
+    Args:
+        transactions: Those in the group, in order.
+        replies: To the commands of the group. Transactions behind the last reply will be submitted again.
+        ran: So many replies are of commands that have run. The others are refusals.
+        protocol: RESP2 or RESP3.
+    """
+    parts: list[bytes] = []
+    start = 0
+    for transaction in transactions:
+        position = transaction.position
+        if position >= len(replies):
+            break
+        parts.append(encode_all(replies[start:position], protocol))
+        parts.append(_MULTI)
+        parts.append(_QUEUED * transaction.count)
+        if transaction.single and position < ran:
+            parts.append(_ONE_REPLY)
+        start = position
+    parts.append(encode_all(replies[start:], protocol))
+    return b"".join(parts)
+
+
+PIECE_BYTES: Final = 16 << 10
+"""Bytes that are parsed at a time. They contain up to 800 small commands. The worst input, thousands of very
+short lines, takes 8 ms. If no more bytes than this arrive, they are parsed at once."""
+PARSE_STEPS_MAX: Final = 2048
+"""After this many steps, parsing continues in another turn. That is about 2 ms."""
+COPIED_BYTES_A_STEP: Final = 1024
+"""Number of bytes that are received and copied in the time of one step."""
+INPUT_BYTES_MAX: Final = 64 << 10
+"""If more unparsed bytes of a client wait, its socket is not read."""
+BEHIND_WAIT_BYTES_MAX: Final = 4 << 20
+"""Replaces `INPUT_BYTES_MAX` and `QUEUED_BYTES_MAX` while a command such as BLPOP or WAIT waits. The node
+sees a disconnect only after reading all input. Until then, a closed connection could get an element."""
+QUEUED_BYTES_MAX: Final = 1 << 20
+"""If the parsed requests of a client are larger than this, its socket is not read."""
+COMMAND_OVERHEAD_BYTES: Final = 200
+"""Memory of a waiting command in addition to its bytes: a list, and an object for each of two words."""
+GROUP_COMMANDS_START: Final = 32
+"""Maximum number of commands in the first group of a client. It doubles while replies are small, and halves
+when they are large. So a thousand reads of ten bytes are one group, and a thousand reads of ten megabytes are
+many."""
+GROUP_REPLY_BYTES: Final = 1 << 20
+"""Replies to a group are large if they are longer than this."""
+
+
+ALIKE_MAX: Final = 1024
+"""Commands of a transaction that are compared at a time."""
+
+SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
+"""Commands that may write or not."""
+
+
+class RequestQueue:
+    """The waiting requests of one client. See the docstring of this module."""
+
+    def __init__(
+        self,
+        table: CommandTable,
+        parser: RequestParser,
+        group_commands_max: int,
+        meter: Meter,
+        may_only_read: Callable[[Command], bool] = lambda _args: False,
+    ) -> None:
+        """Create an empty queue.
+
+        Args:
+            table: The commands.
+            parser: The parser of this client.
+            group_commands_max: Maximum number of commands in a group.
+            meter: Counts the commands that are answered without running.
+            may_only_read: Tells whether a script should run without a log entry.
+        """
+        self.commands: list[Command] = []
+        """The parsed commands in order. `clear` replaces this list, so a caller may iterate over it
+        meanwhile."""
+        self.bytes = 0
+        """Size of the parsed requests that are not part of a group yet."""
+        self.transaction: Transaction | None = None
+        """The commands since MULTI."""
+        self.announced: list[WholeTransaction] = []
+        """The transactions in the last group."""
+        self.check: Callable[[Command], Definition | ReplyError] = table.check
+        """Returns the definition of a command, or the error that refuses it. `Gate.check` until the client
+        has logged in."""
+        self.checks_each = False
+        """`check` may refuse a command and allow one that is alike. During a pause, some scripts wait."""
+        self.waits = False
+        """The present command of the client may wait for a long time."""
+        self._parser = parser
+        self._table = table
+        self._meter = meter
+        self._input = b""  # Received bytes. They are parsed up to `_position`.
+        self._position = 0
+        self._group_commands_max = group_commands_max
+        self._may_only_read = may_only_read
+        self._group_max = GROUP_COMMANDS_START
+
+    @property
+    def input_bytes(self) -> int:
+        """Number of bytes that are not parsed."""
+        return len(self._input) - self._position
+
+    @property
+    def empty(self) -> bool:
+        """Whether nothing waits. An incomplete command in the parser does not count."""
+        return not self.commands and not self._input
+
+    @property
+    def full(self) -> bool:
+        """Whether so much waits that the socket should not be read."""
+        if self.waits:
+            return self.bytes + self.input_bytes > BEHIND_WAIT_BYTES_MAX
+        return self.bytes > QUEUED_BYTES_MAX or self.input_bytes > INPUT_BYTES_MAX
+
+    @property
+    def memory_bytes(self) -> int:
+        """Memory of all requests, including an incomplete one. This is an estimate."""
+        size = self.bytes + self.input_bytes + self._parser.pending_bytes
+        count = len(self.commands)
+        if self.transaction is not None:
+            size += self.transaction.bytes
+            count += self.transaction.count
+        return size + COMMAND_OVERHEAD_BYTES * count
+
+    def receive(self, data: bytes) -> int:
+        """Add received bytes. Parse them if they are few and needed soon. Return the number of steps."""
+        little = len(data) <= PIECE_BYTES or len(data) <= self._parser.missing_bytes
+        if little and not self._input and len(self.commands) < self._group_commands_max:
+            return self._parse(data)
+        self._input = self._input[self._position :] + data
+        self._position = 0
+        return len(data) // COPIED_BYTES_A_STEP
+
+    def fill(self) -> int:
+        """Parse bytes until there is a full group, or the turn is over. Return the number of steps."""
+        steps = 0
+        while self._input and len(self.commands) < self._group_commands_max and steps < PARSE_STEPS_MAX:
+            start = self._position
+            end = start + max(PIECE_BYTES, self._parser.missing_bytes)
+            piece = self._input[start:end]
+            if end < len(self._input):
+                self._position = end
+            else:
+                self._input, self._position = b"", 0
+            steps += self._parse(piece)
+        return steps
+
+    def _parse(self, data: bytes) -> int:
+        parser = self._parser
+        pending, steps = parser.pending_bytes, parser.steps
+        commands = parser.feed(data)
+        if commands:
+            # Includes the bytes that the parser has kept from earlier calls.
+            self.add(commands, pending + len(data) - parser.pending_bytes)
+        if parser.error is not None:
+            self._input, self._position = b"", 0
+        return parser.steps - steps + len(data) // COPIED_BYTES_A_STEP
+
+    def add(self, commands: list[Command], size: int) -> None:
+        """Append commands with their total size. The caller must not use the list afterwards."""
+        self.bytes += size
+        if self.commands:
+            self.commands += commands
+        else:
+            self.commands = commands
+
+    def put_back(self, commands: Sequence[Command]) -> None:
+        """Insert commands at the front that were in a group and have not been executed."""
+        self.commands[:0] = chain.from_iterable(
+            [
+                [[b"MULTI"], *map(original, decode_transaction(args).commands), [b"EXEC"]]
+                if args[0] == TRANSACTION
+                else [original(args)]
+                for args in commands
+            ]
+        )
+
+    def clear(self) -> None:
+        """Remove all requests."""
+        self.commands = []
+        self.bytes = 0
+        self.transaction = None
+        self._input, self._position = b"", 0
+
+    def collect(self, start: int) -> list[Reply]:
+        """Add commands to the open transaction, up to one that is executed at once, such as EXEC.
+
+        Args:
+            start: Position in `commands`.
+
+        Returns:
+            A reply for each command that was taken.
+        """
+        transaction = self.transaction
+        assert transaction is not None, "the caller has checked this"
+        replies: list[Reply] = []
+        for position in range(start, len(self.commands)):
+            args = self.commands[position]
+            definition = self.check(args)
+            if isinstance(definition, ReplyError):
+                reply: Reply = definition
+            elif definition.name in AT_ONCE:
+                break
+            else:
+                reply = transaction.add(definition, args)
+            if reply is not QUEUED:
+                transaction.fail()
+                self._count_rejected(args)
+            replies.append(reply)
+        self._take_bytes(start, start + len(replies))
+        return replies
+
+    def next_group(
+        self, client: ClientView, start: int, *, alone: bool
+    ) -> tuple[CommandGroup | Definition | ReplyError, int]:
+        """Make a group of the commands from position `start` on, which is not the end of the queue.
+
+        Args:
+            client: The client of this connection.
+            start: Position in `commands`.
+            alone: Put only one command into the group.
+
+        Returns:
+            The group. If a LOCAL command or a refused one is at `start`: its definition, or the refusal.
+            And the number of commands that were taken.
+        """
+        queue = self.commands
+        check, user = self.check, client.user
+        plain = user.name == DEFAULT
+        self.announced = []
+        end = min(len(queue), start + (1 if alone else self._group_max))
+        if end - start >= ALIKE_MIN and plain and user.may_do_all and not self.checks_each:
+            whole_group = self._uniform_group(client, start, end)
+            if whole_group is not None:
+                return whole_group, end - start
+        writes: list[Command] = []
+        reads: list[tuple[int, Command]] = []
+        position = start
+        tries = False
+        while position < end:
+            args = queue[position]
+            spec = check(args)
+            if (
+                isinstance(spec, ReplyError)
+                or spec.kind is Kind.LOCAL
+                or (spec.waits is not None and spec.waits.may_wait(args))
+            ):
+                refused = isinstance(spec, ReplyError)
+                whole = None if alone or refused else self._whole_transaction(client, position)
+                if whole is None:
+                    if position > start:
+                        break
+                    if isinstance(spec, ReplyError):
+                        self._count_rejected(args)
+                    return spec, 1
+                whole_commands = all_attributed(user, whole.commands)
+                single = whole.is_one_write
+                self._meter.of(b"MULTI").untimed += 1
+                if single:
+                    self._meter.of(TRANSACTION).untimed += 1
+                self.announced.append(WholeTransaction(len(writes) + len(reads), whole.count, single))
+                args = whole_commands[0] if single else encode_transaction(whole_commands, whole.databases)
+                is_write = whole.writes
+                position += whole.count + 1
+            elif spec.kind is Kind.ANYWHERE and position == start:
+                return spec, 1
+            else:
+                # If the script writes after all, it runs again, so no other command may be behind it.
+                tries = spec.name in SCRIPTS and len(queue) == start + 1 and self._may_only_read(args)
+                is_write = spec.kind is Kind.WRITE and not tries
+                if not plain:
+                    args = attributed(user, spec, args)
+            if is_write:
+                writes.append(args)
+            else:
+                reads.append((len(writes), args))
+            position += 1
+        size = self._take_bytes(start, position)
+        stale = client.stale_reads and not tries
+        group = CommandGroup(client, client.database, writes, reads, size, stale=stale)
+        return group, position - start
+
+    def _count_rejected(self, args: Command) -> None:
+        definition = self._table.lookup(args[0])
+        if definition is not None and definition.subcommands and len(args) > 1:
+            definition = definition.subcommands.get(args[1].upper())
+        if definition is not None:
+            self._meter.of(definition.name).rejected += 1
+
+    def _uniform_group(self, client: ClientView, start: int, end: int) -> CommandGroup | None:
+        """Return a group of these commands if one check is enough for all of them.
+
+        That is so in most pipelines, and saves two thirds of the work for making a group. Scripts are writes
+        here, because only a script without other commands behind it may run as a read.
+        """
+        commands = self.commands[start:end]
+        if columns_of(commands) is None:
+            return None
+        definition = self.check(commands[0])
+        if isinstance(definition, ReplyError) or not _may_be_many(definition):
+            return None
+        size = self._take_bytes(start, end)
+        if definition.kind is Kind.WRITE:
+            return CommandGroup(client, client.database, commands, [], size)
+        reads = [(0, args) for args in commands]
+        return CommandGroup(client, client.database, [], reads, size, stale=client.stale_reads)
+
+    def _whole_transaction(self, client: ClientView, start: int) -> Transaction | None:
+        """Return the transaction that begins at `start`, if it is complete and has no LOCAL commands."""
+        queue = self.commands
+        if queue[start][0].upper() != b"MULTI" or self.transaction is not None or client.watch.revisions:
+            return None
+        transaction = Transaction(client.database)
+        last: Definition | None = None
+        position = start
+        while position + 1 < len(queue):
+            position += 1
+            args = queue[position]
+            definition = self.check(args)
+            if isinstance(definition, ReplyError):
+                return None
+            may_be_many = client.user.may_do_all and not self.checks_each and _may_be_many(definition)
+            alike = self._alike_from(position) if may_be_many else []
+            if alike:
+                if not transaction.add_alike(definition, alike):
+                    return None
+                last = definition
+                position += len(alike) - 1
+                continue
+            if definition.kind is Kind.LOCAL:
+                if definition.name != b"EXEC" or len(args) > 1 or last is None:
+                    return None
+                transaction.is_one_write = transaction.count == 1 and _may_be_single(last)
+                return transaction
+            if transaction.add(definition, args) is not QUEUED:
+                return None
+            last = definition
+        return None
+
+    def _alike_from(self, position: int) -> list[Command]:
+        """Return the commands of a transaction from a position on if many of them are alike."""
+        queue = self.commands
+        if position + 1 == len(queue) or queue[position + 1][0] != queue[position][0]:
+            return []
+        commands = queue[position : position + ALIKE_MAX]
+        lengths = list(map(len, commands))
+        if 1 in lengths:  # As in EXEC.
+            del commands[lengths.index(1) :]
+        return commands if columns_of(commands) is not None else []
+
+    def _take_bytes(self, start: int, end: int) -> int:
+        """Return the size of the commands from `start` to `end`, and subtract it from `bytes`."""
+        queue, total = self.commands, self.bytes
+        if end == len(queue):
+            size = total
+        elif total <= QUEUED_BYTES_MAX:
+            size = total * (end - start) // (len(queue) - start)
+        else:
+            # One command may have nearly all bytes, so an average would be wrong. The headers are counted
+            # with the last group.
+            size = min(total, sum(map(len, chain.from_iterable(queue[start:end]))))
+        self.bytes = total - size
+        return size
+
+    def drop(self, count: int) -> None:
+        """Remove the first `count` commands."""
+        del self.commands[:count]
+        if not self.commands:
+            self.bytes = 0
+
+    def adapt(self, reply_bytes: int, count: int) -> None:
+        """Choose the size of later groups by the size of the replies to a group of `count` commands."""
+        if reply_bytes > GROUP_REPLY_BYTES:
+            self._group_max = max(1, count // 2)
+        elif count == self._group_max:
+            self._group_max = min(2 * count, self._group_commands_max)
+
+
+def _may_be_many(definition: Definition) -> bool:
+    """Tell whether one check is enough for many commands that are alike."""
+    return (
+        definition.kind in (Kind.WRITE, Kind.READ)
+        and definition.waits is None
+        and b"|" not in definition.name  # The others may have another subcommand.
+    )
+
+
+def _may_be_single(definition: Definition) -> bool:
+    """Tell whether the only command of a transaction needs no transaction around it."""
+    return definition.kind is Kind.WRITE and definition.waits is None and not definition.flags & CALLS

@@ -1,0 +1,304 @@
+"""The socket of one client: when it is read, how replies leave, and how much memory the client may use.
+
+The socket is not read while requests of its client wait, or while too many writes of all clients wait for
+their commit.
+
+`client.output_buffer_bytes_max` limits the memory that all clients together use on this node: replies that
+they have not read, waiting requests, and incomplete requests. Some client libraries send a whole pipeline
+before they read the first reply, so a client may have unread replies. But its next commands wait until it has
+read them
+
+* if its unread replies take half of the limit, or
+* if it has unread replies, and all clients together use three quarters of the limit.
+
+Above the limit, the server closes the clients that use the most memory.
+"""
+
+import asyncio
+from collections import deque
+from typing import Protocol, cast
+
+from respraft.config import ClientConfig
+from respraft.engine.definition import Definition
+from respraft.engine.table import CommandTable
+from respraft.net.limited_log import LimitedLog
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP2, encode
+from respraft.resp.requests import RequestParser
+from respraft.server.clients.auth import Accounts, Gate, address_text, host_of
+from respraft.server.clients.pause import Pause
+from respraft.server.clients.tracking import TrackingTable
+from respraft.server.commands.views import LocalReply
+from respraft.server.connections.pipeline import RequestQueue
+from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.scheduler import Turns
+from respraft.server.stats.errorstats import ErrorCounts
+from respraft.server.stats.slowlog import SlowLog
+
+
+class Owner(Protocol):
+    """What a client needs from the server. `registry.py` and `server/server.py` implement it."""
+
+    client_config: ClientConfig
+    table: CommandTable
+    accounts: Accounts
+    gate: Gate
+    limited_log: LimitedLog
+    turns: Turns
+    effects: EffectQueue
+    subscriptions: Subscriptions
+    pause: Pause
+    tracking: TrackingTable
+    history: History
+    errors: ErrorCounts
+    slow_log: SlowLog
+    held_bytes: int
+    """Memory that all clients use. Each client updates it when its own share changes."""
+
+    @property
+    def now_ms(self) -> float: ...
+
+    def may_only_read(self, args: Command, /) -> bool: ...
+
+    def submit(self, group: CommandGroup) -> Refusal | None: ...
+
+    def execute_local(
+        self, client: Client, args: Command, definition: Definition | None = None
+    ) -> LocalReply: ...
+
+    def refusal_error(self, refusal: Refusal) -> ReplyError: ...
+
+    def connected(self, client: Client) -> bool: ...
+
+    def authenticated(self, client: Client) -> None: ...
+
+    def disconnected(self, client: Client) -> None: ...
+
+    def unblock(self, client: Client, error: ReplyError | None) -> bool: ...
+
+    def congested(self, client: Client) -> bool: ...
+
+    def answer_soon(self, answer: Answer) -> None: ...
+
+    def relieve(self) -> None: ...
+
+
+class UnreadReplies:
+    """The replies that a client has not read. They are counted while its socket does not accept all of them.
+
+    A reply takes all of its memory until its last byte was sent. If a client has read half of a reply of 10
+    MB, the server still needs 10 MB for it.
+    """
+
+    __slots__ = ("_sizes", "_total")
+
+    def __init__(self) -> None:
+        self._sizes: deque[int] = deque()
+        self._total = 0
+
+    def add(self, size: int) -> None:
+        """Add a reply of `size` bytes."""
+        self._sizes.append(size)
+        self._total += size
+
+    def clear(self) -> None:
+        """Remove all replies, because the client has read them."""
+        self._sizes.clear()
+        self._total = 0
+
+    def memory_bytes(self, unsent_bytes: int) -> int:
+        """Return the memory of the replies if `unsent_bytes` of them have not been sent."""
+        sizes = self._sizes
+        while sizes and self._total - sizes[0] >= unsent_bytes:
+            self._total -= sizes.popleft()
+        return max(self._total, unsent_bytes)
+
+
+class ClientSocket(asyncio.Protocol):
+    """Reads, writes and closes the socket of one client. `ClientConnection` adds the commands."""
+
+    def __init__(self, owner: Owner, parser: RequestParser, queue: RequestQueue) -> None:
+        """Wait for the transport.
+
+        Args:
+            owner: The server.
+            parser: Of the queue. After an invalid request, the connection is closed.
+            queue: The requests of this client. It decides whether the socket is read.
+        """
+        self.address = ""
+        self.local_address = ""
+        self.protocol = RESP2
+        self.reply_mode = "on"
+        self.output_bytes_total = 0
+        self.held_bytes = 0
+        """Memory that this client uses, including requests. Updated when it changes much."""
+        self._owner = owner
+        self._parser = parser
+        self._queue = queue
+        self._transport: asyncio.Transport | None = None
+        self._reading = True
+        self._writable = True  # False: the client must read replies before its next commands are executed.
+        self._behind = False  # True: the socket has not accepted all replies.
+        self._unread = UnreadReplies()
+        self._messages: bytearray | None = None  # Held until the reply is sent. None: send at once.
+        self._closing = False  # True: execute no more commands, and close when all replies are written.
+        self._ended = False  # True: the client sends nothing more. Close when all commands are answered.
+
+    @property
+    def connected(self) -> bool:
+        """Whether the connection is open."""
+        return self._transport is not None
+
+    @property
+    def output_bytes(self) -> int:
+        """Size of the replies that the socket has not accepted."""
+        transport = self._transport
+        return transport.get_write_buffer_size() if transport is not None else 0
+
+    def advance(self) -> None:
+        """Continue with the commands of this client."""
+        raise NotImplementedError
+
+    def abort(self) -> None:
+        """Close the connection at once. Commands in flight are executed, and their replies are dropped."""
+        self._closing = True
+        self._queue.clear()
+        self._count_held(0)
+        if self._transport is not None:
+            self._transport.abort()
+
+    # -- asyncio.Protocol ----------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Accept the connection, or refuse it with an error if there are too many."""
+        self._transport = cast(asyncio.Transport, transport)
+        self.address = address_text(transport.get_extra_info("peername"))
+        self.local_address = address_text(transport.get_extra_info("sockname"))
+        if not self._owner.connected(self):
+            self._transport.write(b"-ERR max number of clients reached\r\n")
+            self._transport.close()
+            self._closing = True
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
+        self._transport = None
+        self._closing = True
+        self._queue.clear()
+        self._count_held(0)
+        self._owner.disconnected(self)
+
+    def pause_writing(self) -> None:
+        """Note that the client reads its replies more slowly than they are written."""
+        self._behind = True
+        self._weigh()
+
+    def resume_writing(self) -> None:
+        """Continue, because the client has read its replies."""
+        self._behind = False
+        self._unread.clear()
+        self._writable = True
+        self._weigh()
+        self.advance()
+        self.resume_reading()
+
+    # -- Reading and writing -------------------------------------------------------------------------
+
+    def push(self, data: bytes) -> None:
+        """Send messages that are no replies."""
+        if self._transport is None or self._closing:
+            return
+        if self._messages is None:
+            self.output_bytes_total += len(data)
+            self._send(self._transport, data)
+        else:
+            self._messages.extend(data)
+            self._weigh()
+
+    def hold_messages(self) -> None:
+        """Send messages only after the reply to the current command."""
+        if self._messages is None:
+            self._messages = bytearray()
+
+    def _release_messages(self) -> bytes:
+        messages, self._messages = self._messages, None
+        return b"" if messages is None else bytes(messages)
+
+    def resume_reading(self) -> None:
+        """Read the socket again, unless there is still a reason to wait."""
+        if (
+            not self._reading
+            and self._writable
+            and not self._queue.full
+            and not self._closing
+            and self._transport is not None
+            and not self._owner.congested(self)
+        ):
+            self._reading = True
+            self._transport.resume_reading()
+
+    def _pause_reading(self) -> None:
+        if self._reading and not self._closing and self._transport is not None:
+            self._reading = False
+            self._transport.pause_reading()
+
+    def _send(self, transport: asyncio.Transport, data: bytes) -> None:
+        transport.write(data)
+        if self._behind:
+            self._unread.add(len(data))
+            self._weigh()
+
+    def _weigh(self) -> None:
+        """Update the memory that this client uses, and enforce the limits."""
+        owner = self._owner
+        most = owner.client_config.output_buffer_bytes_max
+        unread = self._unread.memory_bytes(self.output_bytes) if self._behind else 0
+        messages = 0 if self._messages is None else len(self._messages)
+        self._count_held(unread + messages + self._queue.memory_bytes)
+        if unread > most // 2:
+            self._warn(
+                "has too many unread replies. Its next commands wait until it has read some of them. See "
+                "client.output_buffer_bytes_max"
+            )
+        if unread and (unread > most // 2 or owner.held_bytes > most // 4 * 3):
+            self._writable = False
+            self._pause_reading()
+        if owner.held_bytes > most:
+            owner.relieve()
+
+    def _count_held(self, held: int) -> None:
+        self._owner.held_bytes += held - self.held_bytes
+        self.held_bytes = held
+
+    def _warn(self, text: str) -> None:
+        """Log a problem with this client. The port is left out, so that `LimitedLog` recognises
+        repetitions."""
+        self._owner.limited_log.warn(f"client at {host_of(self.address)} {text}")
+
+    # -- Closing -------------------------------------------------------------------------------------
+
+    def _when_idle(self) -> None:
+        """Close the connection if the client, the server or an error has asked for that. No group is in
+        flight."""
+        if self._transport is None:
+            return
+        if self._parser.error is not None and not self._queue.commands and not self._closing:
+            self._close_after_violation()
+        elif self._closing or (self._ended and self._queue.empty):
+            self._transport.close()
+
+    def _close_after_violation(self) -> None:
+        """Close the connection because of an invalid request. All commands before it have been answered."""
+        violation = self._parser.error
+        assert violation is not None, "the caller has checked this"
+        if self._closing or self._transport is None:
+            return
+        self._closing = True
+        self._warn(f"closed: {violation.text!r}")
+        if violation.reply is not None and self.reply_mode == "on":
+            self._transport.write(encode(violation.reply, self.protocol))
+        self._transport.close()

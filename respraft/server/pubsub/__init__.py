@@ -1,0 +1,1 @@
+"""Subscriptions, keyspace notifications, and the change feed of RAFT.WATCH."""

@@ -1,0 +1,341 @@
+"""RAFT.WATCH: changes of keys in the order of the log, without a gap after a disconnect.
+
+Every node remembers the last changes. A client that watches has a position among them, and gets what is
+behind it. So a slow client holds up nobody else. A client that comes back names the last revision that it has
+got.
+
+All changes of one command or transaction have one revision, and come in one message. A client gets only the
+changes of keys that its user may read. After many changes that do not concern a client, it gets a message
+without events. So the client always has a recent revision to continue from.
+
+Remembering costs a little for each write. So a cluster begins with it at its first RAFT.WATCH, which changes
+the replicated setting `watch-history-max-revisions`.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, Protocol
+
+from respraft.engine.acl import User
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
+from respraft.engine.glob import STEPS_PER_ELEMENT, PatternMatcher
+from respraft.node.interface import EffectReceiver
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Push, Reply, encode
+from respraft.server.runtime.effect_queue import EffectQueue
+
+SETTING: Final = "watch-history-max-revisions"
+
+REVISIONS: Final = 100_000
+"""What the first RAFT.WATCH sets: about 30 MB."""
+
+REVISION_BYTES: Final = 1000
+"""Average memory that a change may take. If changes are larger, a node remembers fewer of them. The history
+may always use `REVISIONS * REVISION_BYTES` bytes."""
+
+EVENT_BYTES: Final = 150
+"""Memory for an event, besides its key."""
+
+SKIPPED_MAX: Final = REVISIONS // 10
+"""After so many changes that do not concern a client, it gets a message without events."""
+
+PORTION: Final = 500
+"""Steps for one client in one pass. A change is never split, so a portion may take more steps."""
+
+CHANGE_STEPS_MAX: Final = 1 << 16
+"""Steps for comparing the keys of one change with a pattern: 0.2 s at worst. Above it, the watch ends."""
+
+UNREAD_BYTES_MAX: Final = 1 << 20
+"""A client gets nothing more while it has more unread bytes than this."""
+
+STEPS_AT_ONCE: Final = 5000
+"""Work in one pass of the event loop, about 5 ms. An event with a short key is one step. The remaining
+clients get their changes in the next pass."""
+
+WHOLE_DATABASE: Final = ("flushdb", "swapdb")
+"""Events that concern all keys of a database. They have an empty key, and go to all clients."""
+
+STEPS_TO_SEND: Final = 20
+"""What it counts to send changes to a client."""
+
+RETRY_S: Final = 0.1
+"""Pause before the next look at a client that does not read."""
+
+_TOO_SLOW: Final = ReplyError(
+    "ERR", "a change has too many long keys for this pattern. Use a shorter pattern, or watch without FROM"
+)
+
+
+class Change(NamedTuple):
+    """What one command or transaction has changed."""
+
+    revision: int
+    events: list[KeyEffect]
+    key_bytes: int
+
+    @property
+    def memory_bytes(self) -> int:
+        """Memory for the events."""
+        return self.key_bytes + EVENT_BYTES * len(self.events)
+
+
+class _Portion(NamedTuple):
+    """What a client gets for some changes."""
+
+    data: bytes
+    changes: int
+    steps: int
+
+
+class Client(Protocol):
+    """A connection that watches."""
+
+    protocol: int
+    user: User
+
+    @property
+    def output_bytes(self) -> int: ...
+
+    def push(self, data: bytes) -> None: ...
+
+    def stop(self) -> None: ...
+
+    def abort(self) -> None: ...
+
+
+class _Watch:
+    """What a client watches, and how far it is."""
+
+    __slots__ = ("known", "matcher", "pattern", "position", "skipped")
+
+    def __init__(self, pattern: bytes, position: int, known: int) -> None:
+        self.known = known
+        """The client knew all changes up to this revision when it began."""
+        self.pattern = pattern
+        self.matcher = PatternMatcher(pattern)
+        self.position = position
+        self.skipped = 0
+        """Changes since the client's last message."""
+
+
+class History(EffectReceiver):
+    """The last changes on this node, and the clients that watch them."""
+
+    def __init__(
+        self,
+        effects: EffectQueue,
+        *,
+        applied_index: Callable[[], int],
+        revisions_max: Callable[[], int],
+        call_later: Callable[[float, Callable[[], None]], Any],
+    ) -> None:
+        """Remember nothing, unless the setting says so.
+
+        Args:
+            effects: Where changes come from.
+            applied_index: Returns the last log entry that this node has applied.
+            revisions_max: Returns the present value of the setting.
+            call_later: Runs a function after some seconds.
+        """
+        self._effects = effects
+        self._applied_index = applied_index
+        self._revisions_max = revisions_max
+        self._call_later = call_later
+        self._changes: list[Change] = []
+        self._memory_bytes = 0
+        self._base = 0  # Position of the first one.
+        self._known_from = 0  # All changes from this revision on are here.
+        self._watches: dict[Client, _Watch] = {}  # The first one has its turn next.
+        self._scheduled = False
+        self._remembers = False
+        effects.record = self._record
+        self._follow_setting()
+
+    def watch(self, client: Client, pattern: bytes, after: int | None) -> int:
+        """Send a client the changes of keys that match a pattern.
+
+        Args:
+            client: Its earlier watch ends.
+            pattern: As in KEYS.
+            after: The revision up to which the client knows all changes. None: it wants only new ones.
+
+        Returns:
+            The revision up to which the client knows everything now, before it gets the first change.
+
+        Raises:
+            ReplyError: Changes that the client does not know are forgotten.
+        """
+        self._follow_setting()  # The first RAFT.WATCH has just changed it.
+        newest = self.newest
+        if after is not None and after < newest:
+            if after + 1 < self._known_from:
+                raise ReplyError(
+                    "COMPACTED",
+                    f"this node knows all changes after revision {self._known_from - 1}, and none before. "
+                    "Read the keys, then watch from there",
+                )
+            newest = after
+        self._watches[client] = _Watch(pattern, self._position_after(newest), newest)
+        self._listen()
+        self._schedule(0.0)
+        return newest
+
+    @property
+    def newest(self) -> int:
+        """The revision up to which this node has all changes."""
+        return (self._applied_index() + 1 << PLACE_BITS) - 1
+
+    def __contains__(self, client: Client) -> bool:
+        return client in self._watches
+
+    def forget(self, client: Client) -> None:
+        """End the watch of a client, if it has one."""
+        if self._watches.pop(client, None) is not None:
+            self._listen()
+
+    def on_effects(self, effects: Sequence[Any]) -> None:
+        """Follow the setting. `_record` has the changes already."""
+        if any(effect.kind == SETTINGS_CHANGED for effect in effects):
+            self._follow_setting()
+
+    def on_effects_missed(self) -> None:
+        """Forget all changes, and disconnect the clients, as they have missed some. The setting may be
+        another one, too."""
+        self._follow_setting()
+        self._begin_anew()
+
+    def _position_after(self, revision: int) -> int:
+        return self._base + bisect_right(self._changes, revision, key=attrgetter("revision"))
+
+    def _follow_setting(self) -> None:
+        remembers = self._revisions_max() > 0
+        if remembers != self._remembers:
+            self._remembers = remembers
+            self._begin_anew()
+        self._listen()
+
+    def _listen(self) -> None:
+        kinds = SETTINGS_CHANGED | (ALL_EFFECTS if self._remembers else 0)
+        self._effects.listen(self, kinds, for_clients=bool(self._watches))
+
+    def _begin_anew(self) -> None:
+        self._base += len(self._changes)
+        self._changes = []
+        self._memory_bytes = 0
+        self._known_from = self._applied_index() + 1 << PLACE_BITS
+        for client in list(self._watches):
+            client.abort()
+
+    def _record(self, effects: Sequence[Any]) -> None:
+        """Remember the changes of a run. They come whole, so that no revision is split."""
+        if not self._remembers:
+            return
+        for revision, group in groupby(effects, attrgetter("revision")):
+            events = [each for each in group if each.kind & ALL_EFFECTS]
+            if events:
+                change = Change(revision, events, sum([len(each.key) for each in events]))
+                self._changes.append(change)
+                self._memory_bytes += change.memory_bytes
+        self._forget_oldest()
+        if self._watches:
+            self._schedule(0.0)
+
+    def _forget_oldest(self) -> None:
+        """Forget many changes at a time, because it is slow to shorten a list. Keep the newest change."""
+        changes, most = self._changes, self._revisions_max()
+        bytes_max = max(most, REVISIONS) * REVISION_BYTES
+        if len(changes) <= 2 * most and self._memory_bytes <= bytes_max:
+            return
+        dropped = 0
+        while len(changes) - dropped > (most if self._memory_bytes <= bytes_max // 2 else 1):
+            self._memory_bytes -= changes[dropped].memory_bytes
+            self._known_from = changes[dropped].revision + 1
+            dropped += 1
+        del changes[:dropped]
+        self._base += dropped
+
+    def _schedule(self, delay_s: float) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self._call_later(delay_s, self._deliver)
+
+    def _deliver(self) -> None:
+        """Send each client a portion of what it has not got yet. Those who wait for the same get the same
+        bytes."""
+        self._scheduled = False
+        end = self._base + len(self._changes)
+        portions: dict[tuple[bytes, int, int, User | None], _Portion] = {}
+        waits = behind = False
+        steps = 0
+        for client, watch in list(self._watches.items()):
+            if steps >= STEPS_AT_ONCE:
+                behind = True
+                break
+            if watch.position < self._base:
+                client.abort()  # It was too slow. It can continue from its last revision, or gets COMPACTED.
+            elif watch.position == end:
+                continue
+            elif client.output_bytes > UNREAD_BYTES_MAX:
+                waits = True
+            elif self._changes[watch.position - self._base].revision <= watch.known:
+                # The effects of a turn come after its replies, so `watch` has not seen these changes.
+                watch.position = self._position_after(watch.known)
+                behind = True
+            else:
+                user = None if client.user.may_do_all else client.user
+                name = watch.pattern, watch.position, client.protocol, user
+                portion = portions.get(name)
+                if portion is None:
+                    portion = portions[name] = self._portion(watch, client.protocol, user)
+                    steps += portion.steps
+                steps += self._send(client, watch, portion)
+                behind = behind or watch.position < end
+        if behind or waits:
+            self._schedule(0.0 if behind else RETRY_S)
+
+    def _portion(self, watch: _Watch, protocol: int, user: User | None) -> _Portion:
+        """Encode the next changes. `user`: None if nothing is forbidden. The portion has no changes if the
+        first one takes too long."""
+        matcher = watch.matcher
+        start = watch.position - self._base
+        messages: list[bytes] = []
+        count = steps = 0
+        for revision, events, key_bytes in self._changes[start : start + PORTION]:
+            compare_steps = key_bytes * matcher.steps_per_byte // STEPS_PER_ELEMENT
+            if steps >= PORTION or compare_steps > CHANGE_STEPS_MAX:
+                break
+            steps += len(events) + compare_steps
+            count += 1
+            matching: list[Reply] = [
+                [each.event.encode(), each.database, each.key]
+                for each in events
+                if each.event in WHOLE_DATABASE
+                or (matcher.matches(each.key) and (user is None or user.may_read(each.key)))
+            ]
+            if matching:
+                messages.append(_message(revision, matching, protocol))
+        return _Portion(b"".join(messages), count, steps)
+
+    def _send(self, client: Client, watch: _Watch, portion: _Portion) -> int:
+        """Give a client a portion, and put it behind the other clients. Return the steps."""
+        if not portion.changes:
+            self.forget(client)
+            client.push(encode(_TOO_SLOW, client.protocol))
+            client.stop()
+            return STEPS_TO_SEND
+        self._watches[client] = self._watches.pop(client)
+        watch.position += portion.changes
+        watch.skipped += portion.changes
+        if not portion.data and watch.skipped < SKIPPED_MAX:
+            return 0
+        watch.skipped = 0
+        last = self._changes[watch.position - self._base - 1]
+        client.push(portion.data or _message(last.revision, [], client.protocol))
+        return STEPS_TO_SEND
+
+
+def _message(revision: int, events: list[Reply], protocol: int) -> bytes:
+    return encode(Push([b"change", revision, events]), protocol)

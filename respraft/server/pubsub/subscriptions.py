@@ -1,0 +1,376 @@
+"""Subscriptions of this node's clients: SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE.
+
+A message goes through the log like a write. So subscribers of all nodes get the same messages in the same
+order, and a message comes after the writes before it. Each node gives the messages to its own subscribers.
+
+A client gets all messages of a portion in one write, unless they are very long.
+
+A message is compared with the patterns of this node. If there are so many patterns that this takes long, the
+messages for patterns come later than those for channels, and other clients are served in between.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import Final, TypeAlias
+
+from respraft.engine.effect_types import Message
+from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
+from respraft.node.interface import EffectReceiver
+from respraft.raft.message import NodeId
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
+from respraft.server.pubsub.patterns import Patterns
+from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, Neighbours
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.output_limits import SlowReaders, Subscriber
+
+NAMES_BYTES_MAX: Final = 64 << 20
+"""Memory for the names that one client subscribes to. It is enough for 100,000 channels with short names."""
+
+ALL_NAMES_BYTES_MAX: Final = 512 << 20
+"""Memory for the names that all clients of a node subscribe to."""
+
+NAME_BYTES: Final = 500
+"""Memory for a subscription, besides its name."""
+
+NAMES_AT_ONCE: Final = 1000
+"""Names that are listed, or subscriptions that end, in one portion. This takes 1 to 5 ms."""
+
+STEPS_TO_END: Final = 4
+"""Steps of `server/runtime/scheduler.py` that it takes to end a subscription."""
+
+COMPARED_AT_ONCE: Final = 10_000
+"""Steps for comparing messages with patterns in one pass of the event loop: as many to count who gets the
+messages, and as many to deliver them. This takes 10 ms at worst. The last message may take longer."""
+
+LATE_BYTES_MAX: Final = 32 << 20
+"""Memory for messages that wait until they are compared with patterns. Above it, all subscribers to patterns
+are disconnected."""
+
+MESSAGE_BYTES: Final = 300
+"""Memory for such a message, besides its text."""
+
+SUBSCRIBERS_A_STEP: Final = 16
+"""Subscribers to a pattern that get a message in the time of one step."""
+
+JOINED_BYTES_MAX: Final = 1 << 20
+"""Messages are copied into writes of up to this size. Longer ones are not copied, so that clients and
+patterns share them."""
+
+
+class Names:
+    """The channels or patterns of one kind that clients have subscribed to."""
+
+    __slots__ = ("by_client", "by_name", "bytes", "bytes_of", "kind")
+
+    def __init__(self, kind: int) -> None:
+        self.kind: Final = kind
+        """CHANNEL, PATTERN or SHARD_CHANNEL of `remote_subscribers.py`."""
+        self.by_name: dict[bytes, dict[Subscriber, None]] = {}
+        self.by_client: dict[Subscriber, dict[bytes, None]] = {}
+        self.bytes_of: dict[Subscriber, int] = {}
+        """The memory for the names of each client."""
+        self.bytes = 0
+        """The memory for the names of all clients."""
+
+    def add(self, client: Subscriber, name: bytes) -> None:
+        """Note a subscription.
+
+        Raises:
+            ReplyError: The client has too many.
+        """
+        if name in self.by_client.get(client, ()):
+            return
+        size = self.bytes_of.get(client, 0) + len(name) + NAME_BYTES
+        if size > NAMES_BYTES_MAX:
+            raise ReplyError("ERR", "this connection has too many subscriptions. Subscribe to patterns")
+        if self.bytes > ALL_NAMES_BYTES_MAX:
+            raise ReplyError("ERR", "this node has too many subscriptions. Connect to another node")
+        self.bytes += len(name) + NAME_BYTES
+        self.bytes_of[client] = size
+        self.by_name.setdefault(name, {})[client] = None
+        self.by_client.setdefault(client, {})[name] = None
+
+    def remove(self, client: Subscriber, name: bytes) -> None:
+        """Forget a subscription, if there is one."""
+        names = self.by_client.get(client)
+        if names is None or name not in names:
+            return
+        del names[name], self.by_name[name][client]
+        self.bytes -= len(name) + NAME_BYTES
+        self.bytes_of[client] -= len(name) + NAME_BYTES
+        if not names:
+            del self.by_client[client], self.bytes_of[client]
+        if not self.by_name[name]:
+            del self.by_name[name]
+
+    def count(self, client: Subscriber) -> int:
+        """Return how many names a client has subscribed to."""
+        return len(self.by_client.get(client, ()))
+
+    def of(self, client: Subscriber) -> list[bytes]:
+        """Return the names that a client has subscribed to."""
+        return list(self.by_client.get(client, ()))
+
+
+class Subscriptions(EffectReceiver):
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        effects: EffectQueue,
+        slow_readers: SlowReaders,
+        *,
+        tell: Callable[[NodeId, bytes], None],
+        call_soon: Callable[[Callable[[], None]], object],
+        when_used: Callable[[bool], None],
+        warn: Callable[[str], None],
+    ) -> None:
+        """Begin without subscribers. Messages are only collected while there are some.
+
+        Args:
+            effects: Where messages come from.
+            slow_readers: Sends them.
+            tell: Sends a notice to the server of another node.
+            call_soon: Runs a function in the next pass of the event loop.
+            when_used: Is told when there is a first subscriber, and when there is none any more.
+            warn: Logs a sentence.
+        """
+        self.channels: Final = Names(CHANNEL)
+        self.patterns: Final = Names(PATTERN)
+        self.shard_channels: Final = Names(SHARD_CHANNEL)
+        self.neighbours: Final = Neighbours(
+            tell=tell, count=self._count_here, names=self._names_here, call_soon=call_soon
+        )
+        self._compared: Final = Patterns()  # The names in `patterns`.
+        self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
+        self._deliveries = 0  # Work for sending messages for patterns so far. See `_steps`.
+        self._late: deque[tuple[bytes, bytes]] = deque()
+        self._late_bytes = 0
+        self._effects = effects
+        self._slow_readers = slow_readers
+        self._call_soon = call_soon
+        self._when_used = when_used
+        self._warn = warn
+        self._used = False
+
+    def count(self, client: Subscriber, names: Names) -> int:
+        """Return how many subscriptions a client has, as SUBSCRIBE counts them."""
+        if names is self.shard_channels:
+            return names.count(client)
+        return self.channels.count(client) + self.patterns.count(client)
+
+    def has(self, client: Subscriber) -> bool:
+        """Tell whether a client has any subscription."""
+        return any(client in names.by_client for names in self._kinds())
+
+    def subscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
+        """Give a client the messages of a channel, or of all channels that match a pattern.
+
+        Raises:
+            ReplyError: The pattern is too long, or there are too many subscriptions.
+        """
+        is_new = names is self.patterns and name not in self._compared
+        if is_new:
+            self._compared.add(name)
+        try:
+            names.add(client, name)
+        except ReplyError:
+            if is_new:
+                self._compared.remove(name)
+            raise
+        self._update(names, name)
+
+    def unsubscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
+        """End a subscription, if there is one."""
+        names.remove(client, name)
+        if names is self.patterns and name not in names.by_name:
+            self._compared.remove(name)
+        self._update(names, name)
+
+    def forget(self, client: Subscriber) -> bool:
+        """End subscriptions of all kinds, but not more than one portion of each. Return whether there are
+        more."""
+        for names in self._kinds():
+            for name in list(islice(names.by_client.get(client, ()), NAMES_AT_ONCE)):
+                self.unsubscribe(client, names, name)
+        return self.has(client)
+
+    def disconnected(self, client: Subscriber) -> None:
+        """End all subscriptions of a closed connection. If there are many, other clients get their turn in
+        between."""
+        if self.forget(client):
+            self._call_soon(partial(self.disconnected, client))
+
+    def receivers(self, kind: int, channel: bytes) -> int:
+        """Return how many subscriptions of all nodes get a message.
+
+        If the patterns take too long in this pass of the event loop, subscribers to patterns are not counted.
+        """
+        if kind == SHARD_MESSAGE:
+            return self.count_all(self.shard_channels, channel)
+        if not self._compared and not self.neighbours.has_patterns:
+            return self.count_all(self.channels, channel)
+        steps = self._compared.steps + self.neighbours.steps
+        if self._count_until is None:
+            self._count_until = steps + COMPARED_AT_ONCE
+            self._call_soon(self._begin_pass)
+        if steps >= self._count_until:
+            return self.count_all(self.channels, channel)
+        here = self._count_here(CHANNEL, channel)
+        here += sum([self._count_here(PATTERN, pattern) for pattern in self._compared.matching(channel)])
+        return here + self.neighbours.receivers(channel)
+
+    def _begin_pass(self) -> None:
+        self._count_until = None
+
+    def count_all(self, names: Names, name: bytes) -> int:
+        """Return how many subscribers a channel or pattern has on all nodes."""
+        return self._count_here(names.kind, name) + self.neighbours.count(names.kind, name)
+
+    def names_of_all(self, names: Names) -> Iterator[bytes]:
+        """Yield the channels or patterns that have subscribers on any node. They may change meanwhile."""
+        seen = set(names.by_name)
+        yield from list(seen)
+        for name in self.neighbours.names(names.kind):
+            if name not in seen:
+                seen.add(name)
+                yield name
+
+    def has_many(self, names: Names) -> bool:
+        """Tell whether `names_of_all` may take too long for one turn."""
+        return len(names.by_name) + self.neighbours.names_total > NAMES_AT_ONCE
+
+    def publish(self, messages: Iterable[tuple[int, bytes, bytes]]) -> None:
+        """Send messages to the subscribers of this node: the kind of each one, its channel and its text."""
+        outgoing: _Outgoing = defaultdict(list)
+        until = self._steps + COMPARED_AT_ONCE
+        for (kind, channel), run in groupby(messages, itemgetter(0, 1)):
+            texts = [text for _, _, text in run]
+            if kind == SHARD_MESSAGE:
+                _add(outgoing, self.shard_channels.by_name.get(channel), [b"smessage", channel], texts)
+                continue
+            subscribers = self.channels.by_name.get(channel)
+            if not self._compared:
+                _add(outgoing, subscribers, [b"message", channel], texts)
+                continue
+            for text in texts:  # A client may get a message for its channel, and again for a pattern.
+                _add(outgoing, subscribers, [b"message", channel], [text])
+                if self._late or self._steps >= until:
+                    self._delay(channel, text)
+                else:
+                    self._add_matching(outgoing, channel, text)
+        self._send(outgoing)
+
+    @property
+    def _steps(self) -> int:
+        """The work for the patterns of this node so far."""
+        return self._compared.steps + self._deliveries // SUBSCRIBERS_A_STEP
+
+    def _add_matching(self, outgoing: "_Outgoing", channel: bytes, text: bytes) -> None:
+        patterns = self._compared.matching(channel)
+        end = encode_all([channel, text], RESP2) if patterns else b""  # It may be long, and all share it.
+        for pattern in patterns:
+            middle = encode_all([b"pmessage", pattern], RESP2)
+            starts = {protocol: push_header(4, protocol) + middle for protocol in (RESP2, RESP3)}
+            clients = self.patterns.by_name[pattern]
+            self._deliveries += SUBSCRIBERS_A_STEP + len(clients)
+            for client in clients:
+                outgoing[client] += starts[client.protocol], end
+
+    def _delay(self, channel: bytes, text: bytes) -> None:
+        """Compare a message with patterns in a later pass."""
+        if not self._late:
+            self._call_soon(self._deliver_late)
+        self._late.append((channel, text))
+        self._late_bytes += len(channel) + len(text) + MESSAGE_BYTES
+        if self._late_bytes > LATE_BYTES_MAX:
+            self._warn("closed subscribers to patterns: there are too many patterns for so many messages")
+            self._drop_late()
+            for client in list(self.patterns.by_client):
+                client.abort()
+
+    def _deliver_late(self) -> None:
+        outgoing: _Outgoing = defaultdict(list)
+        until = self._steps + COMPARED_AT_ONCE
+        while self._late and self._steps < until:
+            channel, text = self._late.popleft()
+            self._late_bytes -= len(channel) + len(text) + MESSAGE_BYTES
+            self._add_matching(outgoing, channel, text)
+        if self._late:
+            self._call_soon(self._deliver_late)
+        self._send(outgoing)
+
+    def _drop_late(self) -> None:
+        self._late.clear()
+        self._late_bytes = 0
+
+    def _send(self, outgoing: "_Outgoing") -> None:
+        for client, pieces in outgoing.items():
+            for data in _writes(pieces):
+                if not self._slow_readers.send(client, data):
+                    break
+
+    def on_effects(self, effects: Sequence[Message]) -> None:
+        """Send the messages of a portion."""
+        first = self._effects.first_new_revision
+        self.publish([(each.kind, each.channel, each.text) for each in effects if each.revision >= first])
+
+    def on_effects_missed(self) -> None:
+        """Disconnect all subscribers. So they know that they may have missed messages."""
+        self._drop_late()
+        for client in {client for names in self._kinds() for client in names.by_client}:
+            client.abort()
+
+    def _kinds(self) -> tuple[Names, ...]:
+        return self.channels, self.patterns, self.shard_channels
+
+    def _count_here(self, kind: int, name: bytes) -> int:
+        return len(self._kinds()[kind].by_name.get(name, ()))
+
+    def _names_here(self) -> Iterator[tuple[int, bytes]]:
+        for names in self._kinds():
+            for name in list(names.by_name):
+                yield names.kind, name
+
+    def _update(self, names: Names, name: bytes) -> None:
+        """A subscription has begun or ended."""
+        self.neighbours.changed(names.kind, name)
+        used = any(each.by_name for each in self._kinds())
+        if used != self._used:
+            self._used = used
+            self._effects.listen(self, MESSAGE | SHARD_MESSAGE if used else 0, for_clients=True)
+            self._when_used(used)
+
+
+_Outgoing: TypeAlias = defaultdict[Subscriber, list[bytes]]
+"""What each client gets in one write."""
+
+
+def _writes(pieces: list[bytes]) -> Iterator[bytes]:
+    """Join short pieces, because each write has its cost."""
+    start = size = 0
+    if sum(map(len, pieces)) > JOINED_BYTES_MAX:
+        for place, piece in enumerate(pieces):
+            if size and size + len(piece) > JOINED_BYTES_MAX:
+                yield b"".join(pieces[start:place])
+                start, size = place, 0
+            size += len(piece)
+    yield b"".join(pieces[start:])
+
+
+def _add(
+    outgoing: _Outgoing, clients: Iterable[Subscriber] | None, start: list[bytes], texts: list[bytes]
+) -> None:
+    """Add messages that only differ in their texts. They are encoded once for each protocol."""
+    if not clients:
+        return
+    encoded: dict[int, bytes] = {}
+    for client in clients:
+        protocol = client.protocol
+        if protocol not in encoded:
+            encoded[protocol] = encode_all([Push([*start, text]) for text in texts], protocol)
+        outgoing[client].append(encoded[protocol])

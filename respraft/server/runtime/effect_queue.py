@@ -1,0 +1,158 @@
+"""One queue delivers the effects of commands to the parts of the server that need them.
+
+    log entry ──> command function ──notify()──> replica ──> driver ──> EffectQueue ──> listeners
+
+The queue delivers at the end of a pass of the event loop, when the replies to the commands have been sent, or
+when a client sends something. So no command is answered before the effects of earlier replies. The queue
+delivers many effects in portions, so that the node can do other work in between.
+
+After a start, the node applies some log entries again. An earlier process may have delivered their effects.
+They are delivered again, because a client may wait for one of them. Subscribers do not get these old
+effects (`first_new_revision`).
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from respraft.engine.effect_types import Effect
+from respraft.engine.effects import PLACE_BITS
+from respraft.node.interface import EffectReceiver
+from respraft.resp.replies import OK
+from respraft.server.runtime.deferred import Deferred
+
+QUEUED_MAX: Final = 100_000
+"""If more effects than this wait, they are dropped and listeners are told. They take about 30 MB."""
+
+PORTION: Final = 500
+"""Effects that are delivered at once. With a few listeners this takes about 1 ms."""
+
+_log: Final = logging.getLogger("respraft.effects")
+
+
+class EffectQueue:
+    """See the module's docstring. Implements `EffectReceiver`."""
+
+    def __init__(
+        self,
+        *,
+        want: Callable[[int], None],
+        call_soon: Callable[[Callable[[], None]], object],
+        inherited_index: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """Begin without listeners.
+
+        Args:
+            want: Called with the sum of the kinds of effects that listeners need.
+            call_soon: Runs a function at the end of this pass of the event loop.
+            inherited_index: Returns the last log entry whose effects an earlier process may have delivered.
+        """
+        self._want = want
+        self._call_soon = call_soon
+        self._inherited_index = inherited_index
+        self.record: Callable[[Sequence[Any]], None] = _nothing
+        """Gets all effects of a turn at once, before they are queued."""
+        self.awaited = 0
+        """The kinds of effects that clients of this node wait for."""
+        self.on_awaited: Callable[[int], None] = _nothing
+        """Gets `awaited` when it may have changed."""
+        self._listeners: dict[EffectReceiver, tuple[int, bool]] = {}
+        self._queue: deque[Effect] = deque()
+        self._queued_total = 0
+        self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
+        self._missed = False  # True: listeners must be told that effects were lost.
+        self._scheduled = False
+
+    @property
+    def first_new_revision(self) -> int:
+        """Effects with a lower revision may have been delivered before this process started."""
+        return self._inherited_index() + 1 << PLACE_BITS
+
+    def listen(self, listener: EffectReceiver, kinds: int, *, for_clients: bool = False) -> None:
+        """Deliver effects of these kinds to `listener` from now on.
+
+        Args:
+            listener: Gets the effects.
+            kinds: 0: deliver no more.
+            for_clients: Clients wait for these effects, so they should come soon
+                (`server/cluster/commit_hints.py`).
+        """
+        if kinds:
+            self._listeners[listener] = kinds, for_clients
+        else:
+            self._listeners.pop(listener, None)
+        wanted = self.awaited = 0
+        for each, is_awaited in self._listeners.values():
+            wanted |= each
+            if is_awaited:
+                self.awaited |= each
+        self._want(wanted)
+        self.on_awaited(self.awaited)
+
+    def on_effects(self, effects: Sequence[Any]) -> None:
+        """Queue the effects of one turn."""
+        self.record(effects)
+        if len(self._queue) > QUEUED_MAX:
+            _log.warning(
+                "dropped %d effects of commands, because they came faster than they could be delivered: "
+                "subscribers are disconnected, and client-side caches are cleared",
+                len(self._queue),
+            )
+            self.on_effects_missed()
+        self._queue.extend(effects)
+        self._queued_total += len(effects)
+        self._schedule()
+
+    def on_effects_missed(self) -> None:
+        """Drop the effects that wait, and tell all listeners."""
+        self._queue.clear()
+        self._missed = True
+        self._schedule()
+
+    def deliver_early(self) -> None:
+        """Deliver the effects that wait, because a client has sent something. It may know of them already.
+
+        If very many wait, they come later, so that they do not hold up the clients.
+        """
+        if 0 < len(self._queue) <= PORTION and not self._missed:
+            self._deliver_portion()
+
+    def when_delivered(self) -> Deferred:
+        """Return a reply that comes when listeners have all effects up to those of the present turn."""
+        done = Deferred()
+        self._call_soon(lambda: self._mark(done))
+        return done
+
+    def _mark(self, done: Deferred) -> None:
+        self._marks.append((self._queued_total, done))
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if not self._scheduled:
+            self._scheduled = True
+            self._call_soon(self._deliver)
+
+    def _deliver(self) -> None:
+        self._scheduled = False
+        if self._missed:
+            self._missed = False
+            for listener in list(self._listeners):
+                listener.on_effects_missed()
+        self._deliver_portion()
+        while self._marks and self._marks[0][0] <= self._queued_total - len(self._queue):
+            self._marks.popleft()[1].resolve(OK)
+        if self._queue:
+            self._schedule()
+
+    def _deliver_portion(self) -> None:
+        queue = self._queue
+        portion = [queue.popleft() for _ in range(min(PORTION, len(queue)))]
+        for listener, (kinds, _) in list(self._listeners.items()):
+            effects = [effect for effect in portion if effect.kind & kinds]
+            if effects:
+                listener.on_effects(effects)
+
+
+def _nothing(_argument: object) -> None:
+    """Do nothing."""

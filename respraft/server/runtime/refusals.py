@@ -1,0 +1,49 @@
+"""The error replies for refusals of the replica. Programs use the codes to decide what to do, as
+`server/cluster/join.py` does."""
+
+from typing import Final
+
+from respraft.raft.membership import ChangeInProgress, IdUsed
+from respraft.replica.answer import Refusal
+from respraft.replica.conf_change import Unreachable
+from respraft.replica.reconfiguration import ChangeDone
+from respraft.resp import errors
+from respraft.resp.errors import ReplyError
+
+ID_USED: Final = "IDUSED"
+"""The node cannot be added, because its id belongs or belonged to another node."""
+UNREACHABLE: Final = "UNREACHABLE"
+"""The node cannot be added, because the leader cannot reach it."""
+
+_ERRORS: Final = {
+    Refusal.NO_LEADER: errors.no_leader,
+    Refusal.BUSY: errors.busy,
+    Refusal.LOADING: errors.loading,
+    Refusal.REPLY_LOST: errors.reply_lost,
+    Refusal.OUTCOME_UNKNOWN: errors.outcome_unknown,
+}
+
+_CHANGE_CODES: Final = {
+    ChangeInProgress.__name__: "INPROG",
+    IdUsed.__name__: ID_USED,
+    Unreachable.__name__: UNREACHABLE,
+}
+
+
+def refusal_error(refusal: Refusal, *, no_cluster: str) -> ReplyError:
+    """Return the error reply to commands that were refused.
+
+    Args:
+        refusal: Why.
+        no_cluster: The text for a node that belongs to no cluster.
+    """
+    if refusal is Refusal.NO_CLUSTER:
+        return errors.no_cluster(no_cluster)
+    if refusal is Refusal.READ_UNCONFIRMED:
+        return ReplyError("TIMEOUT", "no quorum confirmed the leader in time; the reads were not executed")
+    return _ERRORS[refusal]()
+
+
+def change_error(done: ChangeDone) -> ReplyError:
+    """Return the error reply to a change of the members that was refused."""
+    return ReplyError(_CHANGE_CODES.get(done.code, "ERR"), done.text)

@@ -1,0 +1,139 @@
+"""Watches the disk of the data directory: its free space, and how long it takes for writes.
+
+Below `storage.free_bytes_warn`, the log has a warning. Below `storage.free_bytes_min`, the node tells all
+nodes that they must execute no more commands that add data (`engine/disk_full.py`). If the disk becomes slow
+or fast again, the log has a line.
+"""
+
+import asyncio
+import logging
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from respraft.config import StorageConfig
+from respraft.engine.disk_full import LASTS_MS
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.command_group import CommandGroup
+from respraft.server.stats.diagnosis import SLOW_FSYNC_MS
+
+CHECK_S: Final = 1.0
+
+RENEW_S: Final = LASTS_MS / 3000
+"""How often a node repeats that it has little room."""
+
+ENOUGH: Final = 1.25
+"""A node has room again if its free space is `storage.free_bytes_min` times this."""
+
+_log: Final = logging.getLogger("respraft.storage")
+
+
+class DiskWatch:
+    """See the module's docstring."""
+
+    def __init__(
+        self,
+        path: Path,
+        config: StorageConfig,
+        *,
+        node_id: Callable[[], int],
+        is_short: Callable[[int], bool],
+        submit: Callable[[CommandGroup], Refusal | None],
+        write_ms: Callable[[], float],
+        free_bytes: Callable[[Path], int] | None = None,
+    ) -> None:
+        """Begin with enough room.
+
+        Args:
+            path: The data directory.
+            config: The limits.
+            node_id: Returns the id of this node.
+            is_short: Returns whether the state says that a node has little room.
+            submit: Brings a command into the log.
+            write_ms: Returns how long most of the last writes to the log have taken.
+            free_bytes: Returns the free space of the disk with a path.
+        """
+        self._path = path
+        self._config = config
+        self._node_id = node_id
+        self._is_short = is_short
+        self._submit = submit
+        self._write_ms = write_ms
+        self._free_bytes = free_bytes or free_bytes_of
+        self._slow = False
+        self._waits = False  # For the answer to a command.
+        self._warned = False
+        self._told_s = (
+            0.0  # When the other nodes were last told that this node has little room; 0: it has room.
+        )
+
+    async def run(self) -> None:
+        """Watch until the task is cancelled."""
+        loop = asyncio.get_running_loop()
+        while True:
+            self.check(loop.time())
+            await asyncio.sleep(CHECK_S)
+
+    def check(self, now_s: float) -> None:
+        """Compare the free space and the time for writes with the limits."""
+        self._check_speed()
+        free, least = self._free_bytes(self._path), self._config.free_bytes_min
+        if free < self._config.free_bytes_warn and not self._warned:
+            self._warned = True
+            _log.warning(
+                "only %d MiB are free on the disk of %s. Below %d MiB, the cluster refuses commands that add "
+                "data",
+                free >> 20,
+                self._path,
+                least >> 20,
+            )
+        elif free >= ENOUGH * self._config.free_bytes_warn:
+            self._warned = False
+        if self._waits:
+            return
+        if free < least and now_s - self._told_s >= RENEW_S:
+            if not self._told_s:
+                _log.error(
+                    "the disk of %s is nearly full: the cluster refuses commands that add data until %d MiB "
+                    "are free",
+                    self._path,
+                    int(ENOUGH * least) >> 20,
+                )
+            self._told_s = now_s
+            self._tell(b"BEGIN")
+        elif free >= ENOUGH * least and self._is_short(self._node_id()):
+            _log.info("the disk of %s has room again", self._path)
+            self._told_s = 0.0
+            self._tell(b"END")
+
+    def answer(self, _answer: Answer) -> None:
+        """Take the reply. If the command was not executed, `check` soon repeats it."""
+        self._waits = False
+
+    def abort(self) -> None:
+        """Do nothing: `answer` cannot fail."""
+
+    def _check_speed(self) -> None:
+        took_ms = self._write_ms()
+        if took_ms > SLOW_FSYNC_MS and not self._slow:
+            self._slow = True
+            _log.warning(
+                "the disk of %s is slow: a write to the log takes %.0f ms. Look for programs that use the "
+                "disk",
+                self._path,
+                took_ms,
+            )
+        elif 0 < took_ms < SLOW_FSYNC_MS / 2 and self._slow:
+            self._slow = False
+            _log.info("the disk of %s is fast again: a write to the log takes %.0f ms", self._path, took_ms)
+
+    def _tell(self, word: bytes) -> None:
+        command = [b"SHORTAGE", word, b"%d" % self._node_id()]
+        self._waits = self._submit(CommandGroup(self, 0, [command], [], 0)) is None
+
+
+def free_bytes_of(path: Path) -> int:
+    """Return the free space on the disk with a path."""
+    status = os.statvfs(path)
+    return status.f_bavail * status.f_frsize

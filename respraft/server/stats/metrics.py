@@ -1,0 +1,439 @@
+"""All metrics for Prometheus. Only `server/` uses them.
+
+A name ends with its base unit. A label has few possible values, such as an outcome or the id of a peer. It
+must not contain a key, an address or the text of an error. The help text says how to interpret the metric.
+
+Counters of commands are raised once for each batch. Gauges are only set when somebody asks for the metrics:
+add a function that sets them to `before_render`.
+
+    from respraft import metrics
+    metrics.before_render.append(lambda: metrics.COMMIT_INDEX.set(node.commit_index))
+    metrics.PROPOSALS_COMMITTED.inc()
+
+A test checks the names in `grafana/` and `conf/alerts.yml`.
+"""
+
+import gc
+import time
+from collections.abc import Callable
+from typing import Any, Final, cast
+
+import prometheus_client
+from prometheus_client import (
+    CollectorRegistry,
+    Counter,
+    Gauge,
+    GCCollector,
+    PlatformCollector,
+    ProcessCollector,
+)
+
+from respraft.server.stats.histograms import CountedHistogram, Histogram
+from respraft.version import VERSION
+
+REGISTRY: Final = CollectorRegistry()
+"""Contains only the metrics of this module. The global registry of the library could contain others."""
+
+before_render: Final[list[Callable[[], None]]] = []
+"""Functions that set gauges. `render` calls them in order."""
+
+# Bucket bounds in seconds, from the values of a fast machine to values that certainly show a fault.
+_LATENCY_BUCKETS: Final = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
+_DISK_BUCKETS: Final = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0)
+_LOOP_BUCKETS: Final = (0.0001, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0)
+_COUNT_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096)
+
+# --- Raft -----------------------------------------------------------------------------------------------
+
+HAS_LEADER: Final = Gauge(
+    "respraft_has_leader",
+    "1 if this node knows a leader. If it is 0 for longer than an election takes, there is no majority, or "
+    "the node cannot reach it.",
+    registry=REGISTRY,
+)
+IS_LEADER: Final = Gauge(
+    "respraft_is_leader",
+    "1 if this node is the leader. The sum over a cluster is 1. It may be 2 for a moment, while an old "
+    "leader is cut off from the others.",
+    registry=REGISTRY,
+)
+IS_LEARNER: Final = Gauge(
+    "respraft_is_learner",
+    "1 if this node is a member without a vote. It is catching up, or was added as a learner.",
+    registry=REGISTRY,
+)
+MEMBERS: Final = Gauge(
+    "respraft_members",
+    "Members of the cluster, including learners. 0: this node belongs to no cluster.",
+    registry=REGISTRY,
+)
+VOTERS: Final = Gauge(
+    "respraft_voters",
+    "Members with a vote. More than half of them must be up, or the cluster cannot serve clients.",
+    registry=REGISTRY,
+)
+MEMBERSHIP_CHANGING: Final = Gauge(
+    "respraft_membership_changing",
+    "1 while a change of members is in progress. If this takes minutes, a new node is down or cannot catch "
+    "up.",
+    registry=REGISTRY,
+)
+TERM: Final = Gauge(
+    "respraft_term",
+    "Raft term. Each election raises it. If it grows often, look for slow disks, networks or event loops.",
+    registry=REGISTRY,
+)
+LEADER_CHANGES: Final = Counter(
+    "respraft_leader_changes_total",
+    "Number of times that this node noticed a new leader. If there are more than a few in an hour, look at "
+    "round trip times, fsync times and event loop lag.",
+    registry=REGISTRY,
+)
+HANDOVERS: Final = Counter(
+    "respraft_handovers_total",
+    "Number of times that this leader began to hand leadership over (begun), and that another node then led "
+    "(done). This happens with RAFT.TRANSFER_LEADER, and when a leader is stopped. If done is lower than "
+    "begun, a successor did not answer in time.",
+    ["outcome"],
+    registry=REGISTRY,
+)
+HANDOVERS_BEGUN: Final = HANDOVERS.labels("begun")
+HANDOVERS_DONE: Final = HANDOVERS.labels("done")
+COMMIT_INDEX: Final = Gauge(
+    "respraft_commit_index",
+    "Last log index that is committed, which means on the disks of a majority. It counts entries, not "
+    "commands.",
+    registry=REGISTRY,
+)
+APPLIED_INDEX: Final = Gauge(
+    "respraft_applied_index",
+    "Last log index that is applied to the data. If it is far below the commit index, this node replays its "
+    "log, or is too slow.",
+    registry=REGISTRY,
+)
+LAST_INDEX: Final = Gauge(
+    "respraft_last_index",
+    "Last index in the log of this node. Entries above the commit index wait for a majority.",
+    registry=REGISTRY,
+)
+LOG_CLOCK_SKEW_SECONDS: Final = Gauge(
+    "respraft_log_clock_skew_seconds",
+    "Largest difference between the clock of a voter and the median of all. Shown by the leader. Synchronise "
+    "the clocks if it is high.",
+    registry=REGISTRY,
+)
+
+# --- Commands ---------------------------------------------------------------------------------------
+
+COMMANDS: Final = Counter(
+    "respraft_commands_total",
+    "Commands of this node's clients that were answered. 'write': went through the log. 'read': answered "
+    "after a read barrier. 'local': about the connection or this node only.",
+    ["kind"],  # read | write | local
+    registry=REGISTRY,
+)
+COMMANDS_READ: Final = COMMANDS.labels("read")
+COMMANDS_WRITE: Final = COMMANDS.labels("write")
+COMMANDS_LOCAL: Final = COMMANDS.labels("local")
+
+PROPOSALS: Final = Counter(
+    "respraft_proposals_total",
+    "Batches of writes from this node's clients. 'committed': executed. 'refused': not executed; clients may "
+    "send them again. 'lost': the clients were told that the outcome is unknown. If 'lost' grows steadily, "
+    "leaders change too often.",
+    ["outcome"],  # committed | refused | lost
+    registry=REGISTRY,
+)
+PROPOSALS_COMMITTED: Final = PROPOSALS.labels("committed")
+PROPOSALS_REFUSED: Final = PROPOSALS.labels("refused")
+PROPOSALS_LOST: Final = PROPOSALS.labels("lost")
+
+BATCH_COMMANDS: Final = Histogram(
+    "respraft_batch_commands",
+    "Number of writes in a batch. It grows with the load, so that one fsync serves many clients.",
+    buckets=_COUNT_BUCKETS,
+    registry=REGISTRY,
+)
+COMMAND_SECONDS: Final = Histogram(
+    "respraft_command_seconds",
+    "Time from the arrival of a write to its reply. Measured for the first command of each batch, which "
+    "waits longest.",
+    buckets=_LATENCY_BUCKETS,
+    registry=REGISTRY,
+)
+READ_BARRIER_SECONDS: Final = Histogram(
+    "respraft_read_barrier_seconds",
+    "Time for a read barrier, which makes sure that reads return the newest data. About one round trip.",
+    buckets=_LATENCY_BUCKETS,
+    registry=REGISTRY,
+)
+COMMANDS_READ_STALE: Final = Counter(
+    "respraft_stale_reads_total",
+    "Reads that were answered without a read barrier, because the connection has sent READONLY. "
+    "respraft_commands_total includes them.",
+    registry=REGISTRY,
+)
+READ_ROUNDS: Final = Counter(
+    "respraft_read_rounds_total",
+    "Number of read barriers. All waiting reads share one, so under load there are far fewer barriers than "
+    "reads.",
+    registry=REGISTRY,
+)
+FORWARDED_BATCHES: Final = Counter(
+    "respraft_forwarded_batches_total",
+    "Batches that were sent to the leader on another node, including repeated ones.",
+    registry=REGISTRY,
+)
+DUPLICATES_SKIPPED: Final = Counter(
+    "respraft_duplicates_skipped_total",
+    "Log entries that were skipped because their batch had been applied before, or its session had ended. "
+    "This prevents that a write is executed twice after a failover.",
+    registry=REGISTRY,
+)
+PENDING_BATCHES: Final = Gauge(
+    "respraft_pending_batches",
+    "Batches of this node's clients that wait for their commit.",
+    registry=REGISTRY,
+)
+IN_FLIGHT_BYTES: Final = Gauge(
+    "respraft_in_flight_bytes",
+    "Size of the writes that wait for their commit. Above client.in_flight_bytes_max the node reads no "
+    "requests.",
+    registry=REGISTRY,
+)
+APPLY_SECONDS: Final = Histogram(
+    "respraft_apply_seconds",
+    "Time for applying committed entries in one turn of the event loop. Nothing else happens meanwhile.",
+    buckets=_DISK_BUCKETS,
+    registry=REGISTRY,
+)
+
+EXECUTION_SECONDS: Final = CountedHistogram(
+    "respraft_execution_seconds",
+    "Time for which commands keep this node busy, by their group in COMMAND DOCS. Other clients wait during "
+    "this time. Each node executes all writes, and the reads of its own clients. Commands that run together "
+    "share their time.",
+    "family",  # string | hash | list ...
+    REGISTRY,
+)
+
+# --- Storage --------------------------------------------------------------------------------------------
+
+LOG_FSYNC_SECONDS: Final = Histogram(
+    "respraft_log_fsync_seconds",
+    "Time for writing a batch to the log and syncing it to disk. No write can be faster.",
+    buckets=_DISK_BUCKETS,
+    registry=REGISTRY,
+)
+LOG_WRITTEN_BYTES: Final = Counter(
+    "respraft_log_written_bytes_total",
+    "Size of the log entries that were written. The total for the disk is higher, because the state is "
+    "stored too.",
+    registry=REGISTRY,
+)
+LOG_ENTRIES: Final = Gauge(
+    "respraft_log_entries",
+    "Number of entries in the log. It falls whenever the beginning of the log is deleted. If it only grows, "
+    "the state is not flushed: compare respraft_state_durable_index with respraft_applied_index.",
+    registry=REGISTRY,
+)
+DURABLE_INDEX: Final = Gauge(
+    "respraft_state_durable_index",
+    "Last log index that is in the flushed state. After a crash, the node replays the entries after it.",
+    registry=REGISTRY,
+)
+STATE_FLUSH_SECONDS: Final = Histogram(
+    "respraft_state_flush_seconds",
+    "Time for flushing the state to disk, on a thread. After each flush, the beginning of the log is "
+    "deleted.",
+    buckets=_LATENCY_BUCKETS,
+    registry=REGISTRY,
+)
+SNAPSHOTS: Final = Counter(
+    "respraft_snapshots_total",
+    "Snapshots. 'sent': to a node that was too far behind. 'received': from another node. 'installed': "
+    "replaced the state of this node. 'failed': could not be sent or opened. The node tries again. If it "
+    "fails again and again, the cluster has one working node less than it seems.",
+    ["outcome"],  # sent | received | installed | failed
+    registry=REGISTRY,
+)
+SNAPSHOTS_SENT: Final = SNAPSHOTS.labels("sent")
+SNAPSHOTS_RECEIVED: Final = SNAPSHOTS.labels("received")
+SNAPSHOTS_INSTALLED: Final = SNAPSHOTS.labels("installed")
+SNAPSHOTS_FAILED: Final = SNAPSHOTS.labels("failed")
+SNAPSHOTS_UNDER_WAY: Final = Gauge(
+    "respraft_snapshots_under_way",
+    "Number of nodes to which this node is sending a snapshot. The log after the snapshot is kept meanwhile.",
+    registry=REGISTRY,
+)
+SNAPSHOT_SENT_BYTES: Final = Counter(
+    "respraft_snapshot_sent_bytes_total", "Size of the snapshots that were sent.", registry=REGISTRY
+)
+SNAPSHOT_RECEIVED_BYTES: Final = Counter(
+    "respraft_snapshot_received_bytes_total", "Size of the snapshots that were received.", registry=REGISTRY
+)
+BACKUPS: Final = Counter(
+    "respraft_backups_total",
+    "Backups that this node has made by itself (backup.directory). 'failed': the log says why, and the node "
+    "tries again.",
+    ["outcome"],  # completed | failed
+    registry=REGISTRY,
+)
+BACKUPS_COMPLETED: Final = BACKUPS.labels("completed")
+BACKUPS_FAILED: Final = BACKUPS.labels("failed")
+STATES_COMPARED: Final = Counter(
+    "respraft_state_comparisons_total",
+    "Comparisons of the state of all nodes, by result. `different`: the data of at least one node is wrong.",
+    ["outcome"],  # same | different
+    registry=REGISTRY,
+)
+STATES_SAME: Final = STATES_COMPARED.labels("same")
+STATES_DIFFERENT: Final = STATES_COMPARED.labels("different")
+FINGERPRINT_MISMATCHES: Final = Counter(
+    "respraft_fingerprint_mismatches_total",
+    "Times that this node has noticed that a write had different results on different nodes.",
+    registry=REGISTRY,
+)
+UNLOADABLE_ITEMS: Final = Gauge(
+    "respraft_unloadable_items",
+    "Stored users, settings and function libraries that this node cannot load.",
+    registry=REGISTRY,
+)
+INTERNAL_ERRORS: Final = Counter(
+    "respraft_internal_errors_total",
+    "Commands that have failed on this node because of a defect of respraft.",
+    registry=REGISTRY,
+)
+REPLIES_LOST: Final = Counter(
+    "respraft_snapshot_replies_lost_total",
+    "Groups of commands whose replies were lost, because their results arrived in a snapshot. The clients "
+    "were told.",
+    registry=REGISTRY,
+)
+STATE_KEYS: Final = Gauge(
+    "respraft_state_keys",
+    "Number of keys in all databases. It may include keys that have expired and are not deleted yet.",
+    registry=REGISTRY,
+)
+LARGE_COLLECTIONS: Final = Gauge(
+    "respraft_large_collections",
+    "Number of collections that commands have used in the last 10 minutes and that are larger than "
+    "client.large_collection_elements or client.large_collection_bytes, up to 20. The log names them.",
+    registry=REGISTRY,
+)
+LARGEST_COLLECTION_ELEMENTS: Final = Gauge(
+    "respraft_largest_collection_elements",
+    "Number of elements of the largest collection among respraft_large_collections.",
+    registry=REGISTRY,
+)
+DISK_BYTES: Final = Gauge(
+    "respraft_disk_bytes",
+    "Size of the files in the data directory.",
+    ["part"],  # raft | state
+    registry=REGISTRY,
+)
+DISK_FREE_BYTES: Final = Gauge(
+    "respraft_disk_free_bytes",
+    "Free space on the disk of the data directory. Below storage.free_bytes_min, the cluster refuses "
+    "commands that add data.",
+    registry=REGISTRY,
+)
+DISK_BYTES_RAFT: Final = DISK_BYTES.labels("raft")
+DISK_BYTES_STATE: Final = DISK_BYTES.labels("state")
+
+# --- Clients --------------------------------------------------------------------------------------------
+
+CONNECTED_CLIENTS: Final = Gauge("respraft_connected_clients", "Open client connections.", registry=REGISTRY)
+REJECTED_CONNECTIONS: Final = Counter(
+    "respraft_rejected_connections_total",
+    "Connections that were refused because there were client.max_clients already.",
+    registry=REGISTRY,
+)
+CLIENT_RECEIVED_BYTES: Final = Counter(
+    "respraft_client_received_bytes_total", "Bytes received from clients.", registry=REGISTRY
+)
+CLIENT_SENT_BYTES: Final = Counter(
+    "respraft_client_sent_bytes_total", "Bytes sent to clients.", registry=REGISTRY
+)
+
+# --- Peers. The label is the node id of the peer --------------------------------------------------------
+
+PEER_CONNECTED: Final = Gauge(
+    "respraft_peer_connected",
+    "1 while this node is connected to the peer. Each node connects to every other one.",
+    ["peer"],
+    registry=REGISTRY,
+)
+PEER_SENT_BYTES: Final = Counter(
+    "respraft_peer_sent_bytes_total", "Bytes sent to the peer.", ["peer"], registry=REGISTRY
+)
+PEER_RECEIVED_BYTES: Final = Counter(
+    "respraft_peer_received_bytes_total", "Bytes received from the peer.", ["peer"], registry=REGISTRY
+)
+PEER_DROPPED: Final = Counter(
+    "respraft_peer_dropped_total",
+    "Messages that were dropped, because the peer was not connected or its queue was full. Raft repeats "
+    "them.",
+    ["peer"],
+    registry=REGISTRY,
+)
+PEER_ROUND_TRIP_SECONDS: Final = Gauge(
+    "respraft_peer_round_trip_seconds",
+    "Last time from a heartbeat to its answer. Shown by the leader. If it comes close to the election "
+    "timeout, elections begin.",
+    ["peer"],
+    registry=REGISTRY,
+)
+
+# --- The process ----------------------------------------------------------------------------------------
+
+LOOP_LAG_SECONDS: Final = Histogram(
+    "respraft_loop_lag_seconds",
+    "Delay of a timer in the event loop. All work of this node waits as long.",
+    buckets=_LOOP_BUCKETS,
+    registry=REGISTRY,
+)
+TURN_SECONDS: Final = Histogram(
+    "respraft_turn_seconds",
+    "Time for one turn of the event loop: handle input, send messages, apply entries, answer clients.",
+    buckets=_LOOP_BUCKETS,
+    registry=REGISTRY,
+)
+GC_PAUSE_SECONDS: Final = Histogram(
+    "respraft_gc_pause_seconds",
+    "Pauses for Python's garbage collector. They should be rare and short.",
+    buckets=_LOOP_BUCKETS,
+    registry=REGISTRY,
+)
+BUILD_INFO: Final = Gauge(
+    "respraft_build_info", "Always 1. The label is the version.", ["version"], registry=REGISTRY
+)
+BUILD_INFO.labels(VERSION).set(1)
+
+ProcessCollector(registry=REGISTRY)
+PlatformCollector(registry=REGISTRY)
+GCCollector(registry=REGISTRY)
+# These would only repeat process_start_time_seconds.
+cast(Callable[[], None], prometheus_client.disable_created_metrics)()
+
+
+def render() -> bytes:
+    """Return all metrics in the Prometheus text format, after updating the gauges."""
+    for update in before_render:
+        update()
+    return prometheus_client.generate_latest(REGISTRY)
+
+
+def watch_garbage_collector() -> Callable[[], None]:
+    """Measure the time of every garbage collection. Return a function that ends this."""
+    began = 0.0
+
+    def observe(phase: str, _info: dict[str, Any]) -> None:
+        nonlocal began
+        if phase == "start":
+            began = time.perf_counter()
+        else:
+            GC_PAUSE_SECONDS.add([time.perf_counter() - began])
+
+    gc.callbacks.append(observe)
+    return lambda: gc.callbacks.remove(observe)

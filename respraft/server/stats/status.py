@@ -1,0 +1,336 @@
+"""The status of a node, as RAFT.STATUS, INFO and the health checks show it.
+
+The functions read the status of the replica, the network and the storage when they are called, and change
+nothing.
+"""
+
+import contextlib
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, Final
+
+from respraft.node.node import ConsensusNode
+from respraft.peer.interface import PeerStatus
+from respraft.raft.configuration import Configuration, Member
+from respraft.raft.message import NOBODY, Index, NodeId, Term
+from respraft.raft.ready import RaftStatus, Role
+from respraft.replica.conf_change import next_id, outcome_of
+from respraft.replica.replica import Replica
+from respraft.replica.status import ReplicaStatus
+from respraft.server.stats.disk import free_bytes_of
+
+# Copies of the state of a node at one moment, for local commands.
+
+
+class NodeState(StrEnum):
+    """How a node takes part in the cluster."""
+
+    UNINITIALIZED = "uninitialized"  # Waits for RAFT.CLUSTER INIT or JOIN.
+    JOINING = "joining"
+    LOADING = "loading"  # Applies old log entries.
+    DIVERGED = "diverged"  # Its data differs from that of the majority. It waits for the leader's data.
+    UP = "up"
+    REFUSED = "refused"  # The cluster does not accept it, for example because it lost its data.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberStatus:
+    """One member of the cluster, as this node sees it."""
+
+    id: NodeId
+    peer: str
+    """host:port for the other nodes."""
+    client: str
+    """host:port for clients."""
+    voter: bool
+    """Whether it has a vote now."""
+    becoming: str
+    """Its role after the present change: "voter", "learner" or "removed". "" if it stays as it is."""
+    match_index: Index | None
+    """Last log entry that it has in common with the leader. None on other nodes: only the leader knows."""
+    connected: bool
+    """Whether this node is connected to it. True for this node itself."""
+    conn_oks: int
+    """How many connections to it were made."""
+    conn_errors: int
+    """How many attempts failed."""
+    last_conn_secs: int | None
+    """Seconds since the last connection was made; None if there was none."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeStatus:
+    """The state of this node, and of the cluster as this node sees it. For RAFT.STATUS and INFO."""
+
+    node_id: NodeId
+    """NOBODY before it belongs to a cluster."""
+    cluster_id: str
+    """Empty before it belongs to a cluster."""
+    state: NodeState
+    membership: str
+    """Phase of the present change: "settled", "planned" or "joint". "none" without a configuration."""
+    replaces: NodeId
+    """After a repair: the id of the node that this node replaces. 0 otherwise."""
+    next_node_id: NodeId
+    """The next id that was never used in this cluster."""
+    role: Role
+    term: Term
+    leader_id: NodeId
+    """NOBODY if the leader is not known."""
+    leader_addr: str | None
+    """Client address of the leader."""
+    voted_for: NodeId
+    first_index: Index
+    last_index: Index
+    last_term: Term
+    commit_index: Index
+    applied_index: Index
+    feature_level: int
+    """The highest level of commands and formats that all members support."""
+    members: tuple[MemberStatus, ...]
+    """From the newest configuration in the log, sorted by id."""
+    fsync_count: int
+    """Writes to the log since the start."""
+    fsync_max_us: int
+    fsync_avg_us: int
+    fsync_recent_us: int
+    """Median of the last writes, or the age of the present write if that is higher. 0: no write lately."""
+    log_file_bytes: int
+    disk_free_bytes: int
+    disk_full: bool
+    """Whether the cluster refuses commands that add data, because this node has little room."""
+    clock_ms: int
+    """Unix time by the clock of this node."""
+    data_differs: bool
+    """The nodes have different data, and no majority has the same (`server/cluster/consistency_check.py`,
+    `server/cluster/fingerprint_check.py`)."""
+    unloadable_items: int
+    """Stored users, settings and function libraries that this node cannot load."""
+    snapshot_index: Index
+    """Last log entry that the state on disk contains; 0 if it contains none."""
+    snapshot_term: Term
+    snapshots_created: int
+    """How often the state was written to disk since the start."""
+    snapshots_received: int
+    """How many snapshots of other nodes were installed since the start."""
+    proxy_reqs: int
+    """Batches that were sent to a leader on another node since the start."""
+    proxy_outstanding_reqs: int
+    """Batches that were sent to a leader and are not applied yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SnapshotStatus:
+    """A state on this node's disk, for RAFT.SNAPSHOT LIST."""
+
+    number: int
+    """Its name in the data directory."""
+    index: Index
+    """Last log entry that it contains on disk."""
+    term: Term
+    time_ms: int
+    """Time of that entry, Unix ms."""
+    size_bytes: int
+    sent_to: tuple[NodeId, ...]
+    """Nodes that receive a snapshot of it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DatabaseSize:
+    """One database that is not empty."""
+
+    keys: int
+    expires: int
+    """Keys that have a deadline."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Counters:
+    """Counters since the start of the process, or since CONFIG RESETSTAT."""
+
+    commands: int = 0
+    connections: int = 0
+    """Accepted connections, closed ones included."""
+    rejected: int = 0
+    """Connections refused because of `max_clients`."""
+    input_bytes: int = 0
+    output_bytes: int = 0
+    peer_input_bytes: int = 0
+    """Received from other nodes."""
+    peer_output_bytes: int = 0
+    """Sent to other nodes."""
+    evicted_bytes: int = 0
+    """What the row cache has dropped. The keys are still on disk."""
+    expired_keys: int = 0
+    """Keys that this node has deleted, or taken fields from, because of their deadlines."""
+    hits: int = 0
+    """Keys that reads of this node's clients have found."""
+    misses: int = 0
+    """Keys that these reads have not found."""
+
+    def since(self, before: "Counters") -> "Counters":
+        """Return how much has been counted since an earlier moment."""
+        return Counters(
+            **{field.name: getattr(self, field.name) - getattr(before, field.name) for field in fields(self)}
+        )
+
+
+READY_ENTRIES_MAX: Final = 1000
+"""A node with more committed entries that are not applied is not ready, because its reads would wait."""
+
+
+def node_status(
+    node: ConsensusNode[Any], *, data_differs: bool = False, unloadable_items: int = 0
+) -> NodeStatus:
+    """Return the status of a node and of the cluster, as this node knows it."""
+    replica = node.replica
+    state = replica.status()
+    raft = state.raft
+    log = node.log_store.status()
+    members = _members(raft, node.network.status(), node.node_id)
+    leader = next((member.client for member in members if member.id == raft.leader), None)
+    return NodeStatus(
+        node_id=node.node_id,
+        replaces=node.log_store.identity().replaces,
+        cluster_id=node.cluster_id,
+        state=_node_state(node, state),
+        membership=_membership(raft.configuration),
+        next_node_id=next_id(raft.configuration, state.invited) if raft.configuration is not None else 1,
+        role=raft.role,
+        term=raft.term,
+        leader_id=raft.leader,
+        leader_addr=leader,
+        voted_for=raft.vote,
+        first_index=raft.first_index,
+        last_index=raft.last_index,
+        last_term=raft.last_term,
+        commit_index=raft.commit_index,
+        applied_index=state.applied_index,
+        feature_level=state.level,
+        members=members,
+        fsync_count=log.fsync_count,
+        fsync_max_us=log.fsync_us_max,
+        fsync_avg_us=log.fsync_us_total // max(1, log.fsync_count),
+        fsync_recent_us=log.fsync_us_recent,
+        log_file_bytes=log.size_bytes,
+        disk_free_bytes=free_bytes_of(node.config.node.data_dir),
+        disk_full=node.machine.is_short(node.node_id),
+        clock_ms=time.time_ns() // 1_000_000,
+        data_differs=data_differs,
+        unloadable_items=unloadable_items,
+        snapshot_index=state.durable.index,
+        snapshot_term=state.durable.term,
+        snapshots_created=replica.counters.flushes,
+        snapshots_received=replica.counters.snapshots_installed,
+        proxy_reqs=replica.counters.forwards_sent,
+        proxy_outstanding_reqs=0 if raft.role is Role.LEADER else state.outstanding,
+    )
+
+
+def snapshots(node: ConsensusNode[Any]) -> list[SnapshotStatus]:
+    """Return the snapshots that a node keeps."""
+    durable = node.replica.status().durable
+    return [
+        SnapshotStatus(
+            number=node.states.number,
+            index=durable.index,
+            term=durable.term,
+            time_ms=durable.time_ms,
+            size_bytes=size_of(node.states.path),
+            sent_to=node.states.sending,
+        )
+    ]
+
+
+def readiness(replica: Replica) -> tuple[bool, str]:
+    """Return whether clients should use this node, and the reason in one line."""
+    state = replica.status()
+    raft = state.raft
+    if state.refused:
+        return False, f"refused by the cluster: {state.refused}"
+    if state.state_is_wrong:
+        return False, "its data differs from that of the majority; waits for the data of the leader"
+    if state.loading:
+        return False, f"replaying the log: {state.applied_index} of {raft.commit_index} entries applied"
+    if raft.configuration is None:
+        if state.waiting:
+            return False, "belongs to no cluster; waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN"
+        return False, "the cluster has not formed yet; its first start needs all members"
+    if raft.leader == NOBODY:
+        return False, "no leader is known"
+    if raft.commit_term < raft.term:
+        return False, f"does not know yet which entries are committed in term {raft.term}"
+    if raft.commit_index - state.applied_index > READY_ENTRIES_MAX:
+        return False, f"behind: {state.applied_index} of {raft.commit_index} entries applied"
+    return True, f"ready: node {raft.id} is {raft.role} in term {raft.term}"
+
+
+def _members(
+    raft: RaftStatus, peers: Mapping[NodeId, PeerStatus], node_id: NodeId
+) -> tuple[MemberStatus, ...]:
+    if raft.configuration is None:
+        return ()
+    progress = {peer.id: peer.match_index for peer in raft.peers}
+    progress[node_id] = raft.stable_index
+    members = []
+    for member in raft.configuration.members:
+        peer = peers.get(member.id)
+        age_s = peer.last_connect_age_s if peer is not None else -1.0
+        members.append(
+            MemberStatus(
+                id=member.id,
+                peer=member.peer,
+                client=member.client,
+                voter=raft.configuration.is_voter(member.id),
+                becoming=_becoming(raft.configuration, member),
+                match_index=progress.get(member.id),
+                connected=member.id == node_id or (peer is not None and peer.connected),
+                conn_oks=peer.dial_oks if peer is not None else 0,
+                conn_errors=peer.dial_errors if peer is not None else 0,
+                last_conn_secs=int(age_s) if age_s >= 0 else None,
+            )
+        )
+    return tuple(members)
+
+
+def _node_state(node: ConsensusNode[Any], state: ReplicaStatus) -> NodeState:
+    if state.refused:
+        return NodeState.REFUSED
+    if state.state_is_wrong:
+        return NodeState.DIVERGED
+    if state.loading:
+        return NodeState.LOADING
+    if state.raft.configuration is not None:
+        return NodeState.UP
+    return NodeState.UNINITIALIZED if state.waiting else NodeState.JOINING
+
+
+def _membership(configuration: Configuration | None) -> str:
+    if configuration is None:
+        return "none"
+    if configuration.old_voters:
+        return "joint"
+    return "settled" if configuration.settled else "planned"
+
+
+def _becoming(configuration: Configuration, member: Member) -> str:
+    if configuration.settled:
+        return ""
+    target = {each.id: each for each in outcome_of(configuration)}
+    if member.id not in target:
+        return "removed"
+    votes = configuration.is_voter(member.id)
+    wanted = target[member.id].voter
+    return "" if votes == wanted else "voter" if wanted else "learner"
+
+
+def size_of(directory: Path) -> int:
+    """Return the size of all files below `directory`. RocksDB may delete some of them meanwhile."""
+    total = 0
+    for path in directory.rglob("*"):
+        with contextlib.suppress(OSError):
+            total += path.stat().st_size
+    return total
