@@ -64,16 +64,16 @@ format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct b
 	$(BIN)/ruff format
 
 bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against redis-server, etcd and pysyncobj; takes minutes
-	$(RUN_COMPILED) $(BIN)/python -m tests.benchmark $(ARGS)
+	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
 
 sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" repeats one run
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
 
 differential: $(INSTALLED_TEST) ## Compare made-up commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
-	$(BIN)/python -m tests.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
+	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
 
 redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
-	$(BIN)/python -m tests.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
+	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
 
 mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put into the code; takes minutes
 	RARE_MUTATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/simulation/test_mutations.py $(ARGS)
@@ -82,20 +82,20 @@ chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Cause failures in real cluste
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
 
 attack: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with requests and measure what other clients notice. ARGS="--only gets,empty"
-	$(RUN_COMPILED) $(BIN)/python -m tests.attack $(ARGS)
+	$(RUN_COMPILED) $(BIN)/python -m tests.overload $(ARGS)
 
 applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
-	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/applications $(ARGS)
+	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/compat/applications $(ARGS)
 
 fuzz: $(INSTALLED_FUZZ) ## Search for bytes that break a node. MINUTES=60 TARGET=frames; the default target is `requests`
 	$(BIN)/python -m tests.fuzz $(TARGET) -max_total_time=$$(($(MINUTES) * 60)) $(ARGS)
 
 generate: $(INSTALLED_TEST) ## Rewrite generated files: conf/respraft.toml, the command table in README.md
-	$(BIN)/python -m tests.generate
+	$(BIN)/python -m tools.generate
 
 clean: ## Remove .venv, build and caches, but not data/
 	rm -rf $(VENV) build .mypy_cache .pytest_cache .ruff_cache .hypothesis *.egg-info
-	find respraft tests -name __pycache__ -type d -prune -exec rm -rf {} +
+	find respraft tests benchmarks tools -name __pycache__ -type d -prune -exec rm -rf {} +
 
 $(BIN)/python:
 	@sh make_venv.sh $(VENV) $(PYTHON)

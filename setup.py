@@ -2,7 +2,7 @@
 pyproject.toml.
 
 The list has the modules that work for each command or batch. Their source is the same in both cases. These
-modules cannot be compiled (tests/unit/test_build.py checks the first two):
+modules cannot be compiled (tests/project/test_build.py checks the first two):
 
 * Modules that define msgspec structs, because mypyc ignores the options of such a class (tags, `array_like`).
 * Modules whose classes are the base of an interpreted class.

@@ -21,7 +21,7 @@ from respraft.net.client import SILENCE_S, Connection, Server, ServerFailed, Ser
 
 # What load generators have in common: how many requests to send, their latencies, and the figures.
 #
-# `bench.py` and the generators of the project's own measurements (`tests/benchmark/`) use it.
+# `bench.py` and the generators of the project's own measurements (`benchmarks/`) use it.
 
 
 class LoadFailed(Exception):

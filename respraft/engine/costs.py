@@ -1,7 +1,7 @@
 """The work that some operations count for (`Context.spend`), in elements. They take longer than their number
 of elements says.
 
-A script or a transaction can repeat an operation until its limit for work. `python -m tests.attack.costly`
+A script or a transaction can repeat an operation until its limit for work. `python -m tests.overload.costly`
 measures how long that takes.
 """
 

@@ -249,7 +249,7 @@ def command(
             flag is local.
         level: Feature level of the cluster from which the command may be used.
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it can run
-            `together`. `python -m tests.attack.costly` measures whether it is enough.
+            `together`. `python -m tests.overload.costly` measures whether it is enough.
         work_each: What each word beyond the least number adds to it.
         together: Runs many calls of the command at once: see `TogetherFunction`.
         waits: For commands that wait for a key.

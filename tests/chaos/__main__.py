@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from tests.benchmark.machine import end_servers_on_sigterm, examine
+from benchmarks.machine import end_servers_on_sigterm, examine
 from tests.chaos import report
 from tests.chaos.faults import FAULTS
 from tests.chaos.results import RATE_MIN, Round, rate

@@ -10,7 +10,7 @@ from typing import Any, Final
 import hiredis
 
 from tests.chaos.clients import NOT_EXECUTED, PATIENCE_S, Connection, Record
-from tests.process.cluster import NodeProcess
+from tests.integration.cluster import NodeProcess
 from tests.simulation.linearizability import Operation, Verdict, check, shortest_violation
 
 Run = Callable[..., Any]

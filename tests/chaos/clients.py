@@ -16,8 +16,8 @@ from typing import Any, Final, Protocol
 
 import hiredis
 
-from tests.process.cluster import NodeProcess
-from tests.process.ports import LOOPBACK
+from tests.integration.cluster import NodeProcess
+from tests.integration.ports import LOOPBACK
 from tests.simulation.linearizability import Operation
 from tests.simulation.model import Reply
 

@@ -1,8 +1,8 @@
 """Clients that use all data types.
 
-Some add elements to collections, or take them (`tests/elements.py`). In the end, no element may be lost or
-there twice. Others send commands of all kinds (`tests/simulation/all_types.py`). Nobody checks their replies,
-but all nodes must have the same data afterwards.
+Some add elements to collections, or take them (`tests/support/elements.py`). In the end, no element may be
+lost or there twice. Others send commands of all kinds (`tests/simulation/all_types.py`). Nobody checks their
+replies, but all nodes must have the same data afterwards.
 """
 
 from typing import Final
@@ -10,8 +10,8 @@ from typing import Final
 import hiredis
 
 from tests.chaos.clients import Client, Command, Connection, Places, Record
-from tests.elements import Elements
 from tests.simulation import all_types
+from tests.support.elements import Elements
 
 PIPELINE_MAX: Final = 4
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from itertools import count
 from typing import Final
 
-from tests.accounts import Accounts
 from tests.chaos import listeners, workers
 from tests.chaos.check import Run, asking
 from tests.chaos.clients import Client, Record
@@ -14,7 +13,8 @@ from tests.chaos.job_queue import ColdReader, JobQueue, QueueProducer, QueueWork
 from tests.chaos.listeners import News, Publisher, Subscriber
 from tests.chaos.workers import Consumer, Jobs, Producer
 from tests.chaos.world import BALLAST_KEY, World
-from tests.elements import Elements
+from tests.support.accounts import Accounts
+from tests.support.elements import Elements
 
 CUSTOMERS: Final = 4
 COLLECTORS: Final = 3

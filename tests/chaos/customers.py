@@ -1,12 +1,13 @@
-"""Clients that send transactions and scripts, with conditions and repetitions (`tests/accounts.py`)."""
+"""Clients that send transactions and scripts, with conditions and repetitions
+(`tests/support/accounts.py`)."""
 
 from itertools import chain
 from typing import Any, Final
 
 import hiredis
 
-from tests.accounts import Accounts, Customer, Operation, Seen
 from tests.chaos.clients import Client, Command, Connection, Places, Record
+from tests.support.accounts import Accounts, Customer, Operation, Seen
 
 PIPELINE_MAX: Final = 4
 

@@ -15,8 +15,8 @@ from typing import Final
 
 from tests.chaos.proxy import FREE, Rule
 from tests.chaos.world import END_S, World
-from tests.process.clocks import set_clock
-from tests.process.injection import injected
+from tests.integration.clocks import set_clock
+from tests.integration.injection import injected
 
 Fault = Callable[[World], None]
 

@@ -18,7 +18,7 @@ import msgspec
 
 from respraft.peer.codec import FrameReader, PeerProtocolError
 from respraft.peer.handshake import HANDSHAKE_FRAME_BYTES_MAX, MAGIC, Hello
-from tests.process.ports import LOOPBACK, free_ports
+from tests.integration.ports import LOOPBACK, free_ports
 
 T = TypeVar("T")
 

@@ -9,12 +9,12 @@ from html import escape
 from importlib.metadata import version
 from typing import Final, NamedTuple
 
+from benchmarks.machine import Machine
 from respraft import version as build
-from tests.benchmark.machine import Machine
 from tests.chaos.curves import Picture
 from tests.chaos.faults import FAULTS
 from tests.chaos.results import RATE_MIN, Latencies, Round, rate
-from tests.process.cluster import REPOSITORY
+from tests.integration.cluster import REPOSITORY
 
 TEXTS_MAX: Final = 40
 TEXT_CHARACTERS_MAX: Final = 2_000

@@ -1,6 +1,6 @@
 """The report of a run shows what happened, and says whether it was well."""
 
-from tests.benchmark.machine import Machine
+from benchmarks.machine import Machine
 from tests.chaos.report import About, page, verdict
 from tests.chaos.results import Check, Fault, Latencies, Round
 

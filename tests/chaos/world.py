@@ -20,10 +20,10 @@ import redis
 from tests.chaos.clients import ELECTION_S, PATIENCE_S, Connection, Record
 from tests.chaos.proxy import Proxy
 from tests.chaos.results import Fault
-from tests.process.clocks import clock_from, set_clock
-from tests.process.cluster import REPOSITORY, Cluster, NodeProcess, Settings
-from tests.process.eventually import eventually
-from tests.process.ports import LOOPBACK
+from tests.integration.clocks import clock_from, set_clock
+from tests.integration.cluster import REPOSITORY, Cluster, NodeProcess, Settings
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
 
 CUT_SOON: Final = {"compact_entries": 200, "keep_entries": 20}
 BALLAST_KEY: Final = b"ballast:%d"

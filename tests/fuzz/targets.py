@@ -49,8 +49,8 @@ from respraft.storage.state_memory import MemoryStateStore
 from tests.fixtures.messages import handshake
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.replica.cluster import Cluster, Sent
-from tests.unit.server.local.fakes import make_effects, member
-from tests.unit.server.test_replaced_state import Standin
+from tests.unit.server.cluster.test_replaced_state import Standin
+from tests.unit.server.commands.fakes import make_effects, member
 
 LIMITS: Final = RequestLimits(
     arguments_max=1000, bulk_bytes_max=1 << 16, inline_bytes_max=1 << 12, header_bytes_max=1 << 10

@@ -1,7 +1,7 @@
 """Random commands on values of all types, small and large.
 
 The simulator checks that all nodes have the same state after them. The commands may fail, and nobody checks
-their replies. `tests/elements.py` has commands whose replies are checked.
+their replies. `tests/support/elements.py` has commands whose replies are checked.
 
 Each line of `LINES` is a command. `{member}` stands for a random choice from `WORDS["member"]`, and
 `{member*20}` for twenty of them. To add a command, add a line.

@@ -3,8 +3,9 @@
 Each value is used in only one command. So a value in the log or in a reply identifies the command that wrote
 it. DEL gets such a value as a second key. INCR has no value, so increments are counted.
 
-Commands on values of all types have databases of their own (`all_types.py`, `tests/elements.py`), and so have
-transactions and scripts (`tests/accounts.py`), and large collections that come and go (`churn.py`).
+Commands on values of all types have databases of their own (`all_types.py`, `tests/support/elements.py`), and
+so have transactions and scripts (`tests/support/accounts.py`), and large collections that come and go
+(`churn.py`).
 """
 
 import random
@@ -20,13 +21,13 @@ from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
-from tests.accounts import Accounts, Customer
-from tests.accounts import Operation as AccountOperation
-from tests.elements import Elements
 from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation
 from tests.simulation.machine import as_sent
 from tests.simulation.node import SimulatedNode, World
+from tests.support.accounts import Accounts, Customer
+from tests.support.accounts import Operation as AccountOperation
+from tests.support.elements import Elements
 
 REGISTERS: Final = (b"r1", b"r2")
 COUNTERS: Final = (b"c1", b"c2")

@@ -48,8 +48,6 @@ from respraft.replica.answer import Answer
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocking import CHECK_S, Request
 from respraft.storage import state_batches
-from tests.accounts import Accounts
-from tests.elements import Elements
 from tests.simulation import checkers, churn, faults, queues, sizes
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
@@ -71,6 +69,8 @@ from tests.simulation.reference import Reference
 from tests.simulation.trace import LINES_KEPT, Trace
 from tests.simulation.transfer import CHUNKS_MAX
 from tests.simulation.workers import Worker, feed
+from tests.support.accounts import Accounts
+from tests.support.elements import Elements
 
 TICKS: Final = 500
 """How long the faults last by default: 5 s, which is enough for dozens of elections."""

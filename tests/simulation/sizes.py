@@ -73,7 +73,8 @@ WITHOUT_ACCOUNTS: Final[Table] = {
     "keyspace.removals.SLOTS _FORMAT": tuple((slots, f">{slots + DATABASES}Q") for slots in (4096, 1, 8, 64)),
     "engine.budget.COMMAND_BYTES_MAX": (256 << 20, 30_000),
 }
-"""Like `BY_SEED`, for runs without `tests/accounts.py`. It needs RAFT.ONCE, EVALSHA and long lists."""
+"""Like `BY_SEED`, for runs without `tests/support/accounts.py`. It needs RAFT.ONCE, EVALSHA and long
+lists."""
 
 BY_NODE: Final[Table] = {
     "keyspace.keyspace.GATHERED_WHILE_BUSY": (1.25, 1.0, 4.0),

@@ -6,8 +6,8 @@ from itertools import count
 import pytest
 
 from respraft.engine.multi import Watched, encode_transaction
-from tests.accounts import Accounts, Customer, Operation
 from tests.simulation.client import as_sent
+from tests.support.accounts import Accounts, Customer, Operation
 from tests.unit.commands.keyspace import Keyspace
 
 GROUPS = 300

@@ -9,8 +9,8 @@ from respraft.resp.errors import ReplyError
 from tests.simulation import all_types
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
-_SCRIPTS: Final = "tests/accounts.py has the scripts of the simulator."
-_FUNCTIONS: Final = "tests/unit/scripts/test_histories.py compares nodes that have run functions."
+_SCRIPTS: Final = "tests/support/accounts.py has the scripts of the simulator."
+_FUNCTIONS: Final = "tests/unit/lua/test_histories.py compares nodes that have run functions."
 LEFT_OUT: Final = {
     "pfdebug": "Only tests use it.",
     "flushall": "It would delete the keys of the other databases, whose values the simulator knows.",

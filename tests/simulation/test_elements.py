@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from tests.elements import Elements
 from tests.simulation.client import as_sent
+from tests.support.elements import Elements
 from tests.unit.commands.keyspace import Keyspace
 
 

@@ -3,7 +3,7 @@
 --
 -- The instructions of the sandbox count, too, and all releases of a feature level must count the same. So a
 -- change in any file of the sandbox keeps the number of instructions, and the places among them at which
--- `spent` is read and written (`tests/unit/scripts/test_counts.py`).
+-- `spent` is read and written (`tests/unit/lua/test_counts.py`).
 
 local core = ...
 local error, find, max, min, rawget = error, string.find, math.max, math.min, rawget

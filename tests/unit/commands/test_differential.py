@@ -28,8 +28,7 @@ from respraft.keyspace.settings import DEFAULTS
 from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
-from tests.published import NEWER, valkey_server
-from tests.small_limits import rows_soon
+from tests.support.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES
 from tests.unit.commands.lines.field_expiry import FIELD_EXPIRY
@@ -38,6 +37,7 @@ from tests.unit.commands.lines.streams import large_stream, without_times
 from tests.unit.commands.lines.strings import STRINGS
 from tests.unit.commands.lines.words import KEY_NAMES
 from tests.unit.commands.redis_server import KeyEvent, RedisServer, reference
+from tools.published import NEWER, valkey_server
 
 pytestmark = pytest.mark.requires_tool("redis-server")
 

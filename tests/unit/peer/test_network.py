@@ -9,7 +9,7 @@ import pytest
 from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import Dialing
 from respraft.peer.network import STRANGERS_MAX
-from tests.process.ports import free_ports
+from tests.integration.ports import free_ports
 from tests.unit.peer.support import (
     PATIENCE_S,
     SECRET,

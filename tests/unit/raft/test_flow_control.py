@@ -1,7 +1,7 @@
 """A slow peer costs its leader a limited number of appends and bytes, and nothing that grows.
 
 Entries for this peer wait in the log, and the log keeps only a limited part of itself in memory. See also
-`test_replication.py` for the limits, and `tests/process/test_flow_control.py` for real processes.
+`test_replication.py` for the limits, and `tests/integration/test_flow_control.py` for real processes.
 """
 
 import pytest

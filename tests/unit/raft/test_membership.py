@@ -1,6 +1,6 @@
 """Changes of the members: traps 2, 3 and 8, and special cases (Raft paper, section 6).
 
-The scripts `tests/scripts/raft/membership_*.txt` show the normal course of each kind of change.
+The scripts `tests/raft_scenarios/scenarios/membership_*.txt` show the normal course of each kind of change.
 """
 
 import pytest

@@ -1,8 +1,0 @@
-"""The job of RQ. Its workers import this module."""
-
-from tests.applications.trial import note
-
-
-def double(number: int) -> int:
-    note(number)
-    return 2 * number

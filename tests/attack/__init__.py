@@ -1,1 +1,0 @@
-"""Attacks by greedy clients, while normal clients measure what they notice: `python -m tests.attack`."""

@@ -1,0 +1,57 @@
+"""The fixture of all applications. A test that fails shows what the nodes and the application printed."""
+
+import gc
+import os
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.compat.applications.trial import Trial
+from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
+
+QUICK: Final = {"test_celery.py", "test_lock.py"}
+"""The modules that `make test` runs as well. The packages that they need are in the extra `test`."""
+
+_ALL: Final = os.environ.get("ALL_APPLICATIONS") == "1"
+
+_LAST_WORDS: Final = 8000
+"""Characters of each output that a failure shows."""
+
+
+def pytest_ignore_collect(collection_path: Path) -> bool | None:
+    """Leave out the modules whose packages only `make applications` installs."""
+    name = collection_path.name
+    return True if name.startswith("test_") and name not in QUICK and not _ALL else None
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark every test below this directory, so that `-m "not process"` leaves them out."""
+    for item in items:
+        if item.path.is_relative_to(Path(__file__).parent):
+            item.add_marker(pytest.mark.process)
+
+
+@pytest.fixture
+def trial(tmp_path: Path) -> Iterator[Trial]:
+    """Three ready nodes, of which one leads until it is killed, and a place for the application."""
+    with Cluster(tmp_path / "nodes", settings=merged(PATIENT, STEADY)) as cluster:
+        trial = Trial(cluster.start(), tmp_path)
+        yield trial
+        gc.collect()  # Objects of an application may say goodbye to their node, or wait for it in vain.
+        trial.close()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the last output to the report of a failure."""
+    report = yield
+    trial = item.funcargs.get("trial") if isinstance(item, pytest.Function) else None
+    if report.failed and isinstance(trial, Trial):
+        report.sections.append(("application", trial.output()[-_LAST_WORDS:]))
+        for node_id in trial.cluster.nodes:
+            report.sections.append((f"node {node_id}", trial.cluster.log_text(node_id)[-_LAST_WORDS:]))
+    return report

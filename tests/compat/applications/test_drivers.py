@@ -1,0 +1,59 @@
+"""The programs of examples/clients: how each driver reaches another node when its own dies.
+
+docs/clients.md says which packages the programs need. `test_nodejs.py` runs those for Node.js.
+"""
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.compat.applications.counting import count_on
+from tests.compat.applications.trial import Trial
+from tests.integration.cluster import REPOSITORY
+
+LIBRARIES_OF_DEBIAN: Final = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+
+
+def _python(source: str, _directory: Path) -> list[str]:
+    return [sys.executable, source]
+
+
+def _php(source: str, _directory: Path) -> list[str]:
+    return ["php", source]
+
+
+def _ruby(source: str, _directory: Path) -> list[str]:
+    return ["ruby", source]
+
+
+def _go(source: str, directory: Path) -> list[str]:
+    environment = {**os.environ, **LIBRARIES_OF_DEBIAN, "GOCACHE": str(directory / "cache")}
+    subprocess.run(["go", "build", "-o", directory / "program", source], check=True, env=environment)
+    return [str(directory / "program")]
+
+
+def _c(source: str, directory: Path) -> list[str]:
+    subprocess.run(["gcc", source, "-o", directory / "program", "-lhiredis"], check=True)
+    return [str(directory / "program")]
+
+
+@pytest.mark.parametrize(
+    ("name", "prepare"),
+    [
+        ("redis_py.py", _python),
+        pytest.param("phpredis.php", _php, marks=pytest.mark.requires_tool("php")),
+        pytest.param("predis.php", _php, marks=pytest.mark.requires_tool("php")),
+        pytest.param("redis_rb.rb", _ruby, marks=pytest.mark.requires_tool("ruby")),
+        pytest.param("go_redis.go", _go, marks=pytest.mark.requires_tool("go")),
+        pytest.param("hiredis.c", _c, marks=pytest.mark.requires_tool("gcc")),
+    ],
+)
+def test_a_client_goes_on_when_the_leader_dies(
+    trial: Trial, tmp_path: Path, name: str, prepare: Callable[[str, Path], list[str]]
+) -> None:
+    count_on(trial, prepare(str(REPOSITORY / "examples" / "clients" / name), tmp_path))

@@ -1,0 +1,40 @@
+"""Real certificates for nodes and clients."""
+
+from pathlib import Path
+
+import redis
+import trustme
+
+from tests.integration.cluster import Cluster, Settings
+from tests.integration.ports import LOOPBACK
+
+
+class Files:
+    """An authority, and the files that nodes and clients need."""
+
+    def __init__(self, directory: Path) -> None:
+        self.authority = trustme.CA()
+        self.certificate = directory / "node.pem"
+        self.key = directory / "node.key"
+        self.authorities = directory / "authority.pem"
+        self.authority.cert_pem.write_to_path(self.authorities)
+        self.issue()
+
+    def issue(self, authority: trustme.CA | None = None) -> None:
+        """Write a new certificate for the nodes."""
+        issued = (authority or self.authority).issue_cert(LOOPBACK, "localhost")
+        issued.private_key_pem.write_to_path(self.key)
+        self.certificate.write_bytes(b"".join(pem.bytes() for pem in issued.cert_chain_pems))
+
+    def settings(self, mode: str) -> Settings:
+        """Return the settings for nodes whose ports have a mode."""
+        files = {
+            "certificate_file": str(self.certificate),
+            "key_file": str(self.key),
+            "ca_file": str(self.authorities),
+        }
+        ports = {"client": {"tls": mode}, "peer": {"tls": mode}, "http": {"tls": "optional"}}
+        return {**ports, "tls": files}
+
+    def client(self, cluster: Cluster, node_id: int) -> redis.Redis:
+        return cluster.client(node_id, ssl=True, ssl_ca_certs=str(self.authorities))

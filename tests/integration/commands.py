@@ -1,0 +1,39 @@
+"""The command line of respraft, as an operator uses it."""
+
+import os
+import subprocess
+import sys
+
+from tests.integration.cluster import REPOSITORY, Cluster
+
+
+def respraft(*words: object, **environment: str) -> subprocess.CompletedProcess[str]:
+    """Run a command."""
+    return subprocess.run(
+        [sys.executable, "-m", "respraft", *map(str, words)],
+        cwd=REPOSITORY,
+        env={**os.environ, **environment},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
+def done(*words: object, **environment: str) -> str:
+    """Run a command that must succeed, and return what it prints."""
+    ended = respraft(*words, **environment)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout
+
+
+def refused(*words: object, **environment: str) -> str:
+    """Run a command that must be refused with one line, and return the line."""
+    ended = respraft(*words, **environment)
+    assert (ended.returncode, ended.stdout) == (2, ""), ended
+    (line,) = ended.stderr.splitlines()
+    return line
+
+
+def address(cluster: Cluster, node_id: int) -> str:
+    """Return the client address of a node."""
+    return f"127.0.0.1:{cluster.nodes[node_id].client_port}"

@@ -1,0 +1,94 @@
+"""The code of earlier releases, clusters that run it, and all that a client can read from a node."""
+
+import hashlib
+import io
+import subprocess
+import zipfile
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+import redis
+
+from tests.integration.cluster import PATIENT, REPOSITORY, SECRET, Cluster
+
+FIRST: Final = "e3e9476"
+"""The commit of the first release, which has no version of its own."""
+
+COMMITS: Final = {"0.1.0": "0cee515", "0.2.0": "7a59877"}
+"""The commits of the other releases."""
+
+_READS: Final = {
+    b"string": "GET",
+    b"hash": "HGETALL",
+    b"list": "LRANGE 0 -1",
+    b"set": "SMEMBERS",
+    b"zset": "ZRANGE 0 -1 WITHSCORES",
+    b"stream": "XRANGE - +",
+}
+
+
+def code_of(commit: str, directory: Path) -> Path:
+    """Unpack the code and the example configuration of a commit, or skip the test."""
+    words = ["git", "archive", "--format=zip", commit, "respraft", "conf"]
+    try:
+        zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError) as error:
+        pytest.skip(f"commit {commit} is not in the history of this clone: {error}")
+    with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
+        archive.extractall(directory / commit)
+    return directory / commit
+
+
+def open_cluster(directory: Path, code: Path, nodes: int = 1) -> Cluster:
+    """Return a cluster that all releases can run: the first one knows no cluster secret."""
+    cluster = Cluster(directory, nodes=nodes, settings=PATIENT)
+    for node in cluster.nodes.values():
+        node.code = code
+        path = node.directory / "respraft.toml"
+        path.write_text(path.read_text().replace(f'secret = "{SECRET}"\n', ""))
+    return cluster
+
+
+def plain_client(cluster: Cluster, node_id: int = 1, database: int = 0) -> redis.Redis:
+    """Return a client that leaves replies as they come."""
+    client = cluster.client(node_id, db=database, protocol=2)
+    client.response_callbacks.clear()
+    return client
+
+
+def contents(cluster: Cluster, node_id: int = 1) -> dict[str, list[Any]]:
+    """Return type, deadline and value of every key, by database and key."""
+    found = {}
+    for database in range(16):
+        with plain_client(cluster, node_id, database) as client:
+            for key in sorted(client.keys()):
+                kind = client.type(key)
+                if kind != b"none":
+                    value = brief(_value(client, key, kind))
+                    found[f"{database} {key!r}"] = [kind.decode(), client.pexpiretime(key), value]
+    return found
+
+
+def brief(value: object) -> str:
+    """Return the text of a value; of a long one the beginning, the length and a hash."""
+    text = repr(value)
+    if len(text) <= 100:
+        return text
+    return f"{text[:30]}... {len(text)} {hashlib.sha256(text.encode()).hexdigest()[:20]}"
+
+
+def _value(client: redis.Redis, key: bytes, kind: bytes) -> Any:
+    name, *words = _READS[kind].split()
+    ask = client.execute_command
+    value = ask(name, key, *words)
+    if kind == b"set":
+        return sorted(value)
+    if kind == b"hash":
+        fields = value[::2]
+        deadlines = ask("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+        return sorted(zip(fields, value[1::2], deadlines, strict=True))
+    if kind == b"stream":
+        groups = ask("XINFO", "GROUPS", key)
+        return value, groups, [ask("XPENDING", key, group[1]) for group in groups]
+    return value

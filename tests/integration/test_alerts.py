@@ -1,0 +1,76 @@
+"""The alerts of `conf/alerts.yml` fire in a real Prometheus when a real cluster has a fault."""
+
+import re
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.integration.cluster import Cluster, ClusterFactory
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+from tests.integration.prometheus import Prometheus, prometheus
+from tests.project.test_grafana import expressions_of_the_alerts, panels
+
+pytestmark = pytest.mark.requires_tool("prometheus")
+
+CONDITION: Final = re.compile(r" (==|<=|>=|<|>) (\d\S*|count .*)$")
+"""The end of an expression that has no series while all is well."""
+
+
+def address(cluster: Cluster, node_id: int) -> str:
+    """Return how Prometheus names a node."""
+    return f"{LOOPBACK}:{cluster.nodes[node_id].http_port}"
+
+
+def test_an_alert_names_a_node_that_does_not_answer(cluster: Cluster, tmp_path: Path) -> None:
+    with prometheus(cluster, tmp_path / "prometheus") as monitor:
+        eventually(lambda: not monitor.query("ALERTS"), what="no alert for a healthy cluster")
+        hung = cluster.followers()[0]
+        cluster.pause(hung)
+        eventually(lambda: monitor.firing("RespraftNodeDown") == {address(cluster, hung)})
+        cluster.pause(cluster.leader())
+        eventually(lambda: monitor.firing("RespraftQuorumLost") == {""})
+
+
+def test_an_alert_names_a_node_that_stands_still_again_and_again(cluster: Cluster, tmp_path: Path) -> None:
+    with prometheus(cluster, tmp_path / "prometheus") as monitor:
+        freezing = cluster.leader()
+        for _ in range(3):
+            cluster.pause(freezing)
+            other = cluster.leader(among=cluster.others(freezing))  # This takes an election timeout.
+            cluster.resume(freezing)
+            cluster.wait_ready(freezing)
+            with cluster.client(other) as client:
+                client.execute_command("RAFT.TRANSFER_LEADER", freezing)
+        eventually(lambda: monitor.firing("RespraftNodeFreezes") == {address(cluster, freezing)})
+
+
+def test_alerts_tell_what_clients_do_to_a_cluster(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+    cluster = make_cluster(settings={"client": {"large_collection_elements": 1000}}).start()
+    with prometheus(cluster, tmp_path / "prometheus") as monitor, cluster.client(1) as client:
+
+        def queue_is_noticed() -> bool:
+            client.rpush("queue", *range(100))
+            return monitor.firing("RespraftLargeCollection") == {""}
+
+        eventually(queue_is_noticed, what="an alert for a queue that only grows")
+        client.eval("for i = 1, 900000 do end redis.call('SET', KEYS[1], 'done')", 1, "slow")
+        nodes = {address(cluster, node_id) for node_id in cluster.nodes}  # Each node executes the script.
+        eventually(lambda: monitor.firing("RespraftSlowCommands") == nodes)
+    assert "the list 'queue' in database 0 is large" in cluster.log_text(2)
+
+
+def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_path: Path) -> None:
+    of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
+    with prometheus(cluster, tmp_path / "prometheus") as monitor:
+        for expression in [*of_panels, *expressions_of_the_alerts()]:
+            eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
+
+
+def has_data(monitor: Prometheus, expression: str) -> bool:
+    """Tell whether an expression without its condition has series. Variables of the dashboard mean all."""
+    expression = CONDITION.sub("", expression).replace("$__rate_interval", "1m")
+    expression = re.sub(r"\$(job|instance)\b", ".*", expression)
+    return bool(monitor.query(expression))

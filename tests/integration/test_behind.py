@@ -1,0 +1,62 @@
+"""A node that is behind the others gives its clients the same guarantees."""
+
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+from tests.integration.wire import Connection
+
+
+@pytest.fixture
+def connection(steady_cluster: Cluster) -> Iterator[Connection]:
+    """A client of the first follower."""
+    port = steady_cluster.nodes[steady_cluster.followers()[0]].client_port
+    with socket.create_connection((LOOPBACK, port)) as stream:
+        yield Connection(stream)
+
+
+def test_exec_fails_if_an_absent_key_came_and_went(steady_cluster: Cluster, connection: Connection) -> None:
+    leader, follower = steady_cluster.leader(), steady_cluster.followers()[0]
+    connection.send("WATCH absent | MULTI | SET key 1")
+    assert [connection.read() for _ in range(3)] == [b"OK", b"OK", b"QUEUED"]
+    steady_cluster.pause(follower)
+    with steady_cluster.client(leader) as client:
+        client.set("absent", 1)
+        client.delete("absent")
+    connection.send("EXEC")
+    steady_cluster.resume(follower)
+    assert connection.read() is None
+
+
+def test_no_message_overtakes_the_reply_to_exec(steady_cluster: Cluster, connection: Connection) -> None:
+    """CLIENT KILL waits for a node that stands still."""
+    leader, other = steady_cluster.leader(), steady_cluster.followers()[1]
+    connection.send("MULTI | SUBSCRIBE news | CLIENT KILL ID 999")
+    assert [connection.read() for _ in range(3)] == [b"OK", b"QUEUED", b"QUEUED"]
+    steady_cluster.pause(other)
+    connection.send("EXEC")
+    with steady_cluster.client(leader) as client:
+        eventually(lambda: client.publish("news", "text"))
+    assert connection.read() == [[b"subscribe", b"news", 1], 0]
+    assert connection.read() == [b"message", b"news", b"text"]
+
+
+def test_exec_fails_if_an_absent_key_comes_and_goes_while_exec_is_under_way(
+    steady_cluster: Cluster, connection: Connection
+) -> None:
+    """Two clients count. One holds a lock for the time of its transaction, and the other watches the lock."""
+    counted = 0
+    with steady_cluster.client(steady_cluster.leader()) as client:
+        client.set("count", 0)
+        for _ in range(30):
+            connection.send("WATCH lock | GET count")
+            _, count = connection.read(), int(connection.read())
+            connection.send(f"MULTI | SET count {count + 1} | EXEC")
+            client.pipeline().set("lock", 1).incr("count").delete("lock").execute()
+            replies = [connection.read() for _ in range(3)]
+            counted += 1 if replies[-1] is None else 2
+            assert client.get("count") == b"%d" % counted

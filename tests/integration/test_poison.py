@@ -1,0 +1,211 @@
+"""A command that hangs or crashes every node ends in a clear log line, and `respraft skip` gets past it."""
+
+import contextlib
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import redis
+
+from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
+from tests.integration.cluster import REPOSITORY
+from tests.integration.eventually import eventually
+
+DEFECTS = '''
+"""Python imports this at its start. It plants defects into the commands APPEND and STRLEN."""
+import ctypes, os, time
+
+def planted(function):
+    def run(ctx, args):
+        if args[1] == b"spin":
+            while True:
+                pass
+        if args[1] == b"deadlock":
+            ctypes.PyDLL(None).sleep(3600)  # With the interpreter lock.
+        if args[1] == b"slow":
+            time.sleep(0.5)
+        if args[1] == b"abort":
+            os.kill(os.getpid(), 9)
+        if args[1] == b"fatal":
+            raise MemoryError
+        if args[1] == b"defect":
+            raise KeyError
+        return function(ctx, args)
+    return run
+
+from respraft.commands.registry import lookup
+for name in (b"APPEND", b"STRLEN"):
+    object.__setattr__(lookup(name), "function", planted(lookup(name).function))
+'''
+
+
+@pytest.fixture
+def start(make_cluster, tmp_path, monkeypatch):
+    """Return a function that starts nodes with defects."""
+    (tmp_path / "sitecustomize.py").write_text(DEFECTS)
+    path = [str(tmp_path), *filter(None, [os.environ.get("PYTHONPATH")]), str(REPOSITORY)]
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join(path))
+    return lambda nodes: make_cluster(nodes=nodes, settings={"node": {"watchdog_s": 2}}).start()
+
+
+def skip(cluster, node_id, *arguments, typed=""):
+    config = cluster.nodes[node_id].directory / "respraft.toml"
+    command = [sys.executable, "-m", "respraft", "skip", "--config", str(config), *map(str, arguments)]
+    return subprocess.run(command, cwd=REPOSITORY, input=typed, capture_output=True, text=True)
+
+
+def last_line(cluster, node_id):
+    return cluster.log_text(node_id).splitlines()[-1]
+
+
+def advised(line):
+    """Return the arguments that a log line gives for `respraft skip`."""
+    return re.search(r"`respraft skip --config FILE (--index \d+ --term \d+)`", line)[1].split()
+
+
+def send(cluster, node_id, *commands, transaction=False, db=0):
+    """Send commands that end the node."""
+    with cluster.client(node_id, db=db) as client, client.pipeline(transaction=transaction) as pipeline:
+        for command in commands:
+            pipeline.execute_command(*command)
+        with pytest.raises(redis.ConnectionError):
+            pipeline.execute()
+
+
+@pytest.mark.parametrize("through", ["leader", "follower"])
+def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
+    cluster = start(3)
+    leader = cluster.leader()
+    with cluster.client(leader) as client:
+        client.rpush("jobs", "a", "b")
+        client.incr("counter")
+    origin = leader if through == "leader" else cluster.others(leader)[0]
+    send(cluster, origin, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
+    eventually(lambda: len(cluster.living()) <= 1)
+    if cluster.living():  # It may not know of the commit. A supervisor would restart the others.
+        for node_id in cluster.others(*cluster.living()):
+            assert cluster.wait(node_id) == EXIT_STUCK
+            cluster.launch(node_id)
+    for node_id in cluster.nodes:
+        assert cluster.wait(node_id) == EXIT_STUCK
+        line = last_line(cluster, node_id)
+        assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
+    cluster.close()
+    arguments = advised(line)
+
+    for node_id in cluster.nodes:
+        done = skip(cluster, node_id, *arguments, "--yes")
+        assert done.returncode == 0, done.stderr
+        assert '    "INCR" "counter"\n    "APPEND" "deadlock" "x"\n' in done.stdout
+        assert "may have been acknowledged" in done.stdout
+    cluster.start()
+    for count, node_id in enumerate(cluster.nodes, 2):
+        with cluster.client(node_id) as client:
+            assert client.lrange("jobs", 0, -1) == [b"a", b"b"]
+            assert client.incr("counter") == count
+        assert "differs" not in cluster.log_text(node_id)
+
+
+@pytest.mark.requires_tool("redis-cli")
+def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
+    cluster = start(1)
+    with cluster.client(1) as client:
+        client.set("kept", "1")
+    assert "in use by another process" in skip(cluster, 1, "--index", 1, "--term", 1).stderr
+    send(cluster, 1, ("SET", "text", b'a "b"\n\xff'), ("APPEND", "spin", "x"), transaction=True, db=3)
+    assert cluster.wait(1) == EXIT_STUCK
+    assert "in the command EXEC, which called APPEND last" in last_line(cluster, 1)
+    _, index, _, term = arguments = advised(last_line(cluster, 1))
+
+    for wrong, text in [
+        ((int(index) + 1000, term), "it ends at entry"),
+        ((index, int(term) + 1), f"has term {term}"),
+        ((0, term), "has applied entry 0"),
+        ((int(index) - 2, term), "no commands of clients"),
+    ]:
+        done = skip(cluster, 1, "--index", wrong[0], "--term", wrong[1], "--yes")
+        assert (done.returncode, text in done.stderr) == (EXIT_WRONG, True), done.stderr
+    assert "Nothing was changed" in skip(cluster, 1, *arguments, typed="no\n").stdout
+    cluster.launch(1)
+    assert cluster.wait(1) == EXIT_STUCK
+    assert 'sitecustomize.py", line' in cluster.log_text(1)  # The stack of the previous process.
+
+    assert skip(cluster, 1, *arguments, typed=f"{index}\n").returncode == 0
+    assert "nothing left to skip" in skip(cluster, 1, *arguments).stdout
+    cluster.start()
+    saved = (cluster.nodes[1].data / f"skipped-{index}.txt").read_text().replace("spin", "harmless")
+    port = str(cluster.nodes[1].client_port)
+    subprocess.run(["redis-cli", "-p", port], input=saved, text=True, capture_output=True, check=True)
+    with cluster.client(1) as client, cluster.client(1, db=3) as other:
+        assert client.get("kept") == b"1"
+        assert other.mget("text", "harmless") == [b'a "b"\n\xff', b"x"]
+
+
+def test_a_fatal_exception_names_its_entry(start):
+    cluster = start(1)
+    send(cluster, 1, ("APPEND", "fatal", "x"))
+    assert cluster.wait(1) == EXIT_INTERNAL_ERROR
+    assert "in the command APPEND" in last_line(cluster, 1)
+    assert skip(cluster, 1, *advised(last_line(cluster, 1)), "--yes").returncode == 0
+    cluster.start()
+
+
+def test_the_next_start_names_the_entry_in_which_a_node_was_killed(start):
+    cluster = start(1)
+    send(cluster, 1, ("APPEND", "abort", "x"))
+    assert cluster.wait(1) == -9
+    cluster.launch(1)
+    assert cluster.wait(1) == -9
+    [line] = [line for line in cluster.log_text(1).splitlines() if "previous process" in line]
+    assert skip(cluster, 1, *advised(line), "--yes").returncode == 0
+    cluster.start()
+
+
+def test_a_hang_in_a_read_needs_only_a_restart(start):
+    cluster = start(1)
+    send(cluster, 1, ("STRLEN", "spin"))
+    assert cluster.wait(1) == EXIT_STUCK
+    assert last_line(cluster, 1).endswith(
+        "in a read, in the command STRLEN. The node stops. Start the node again"
+    )
+    cluster.start()
+
+
+def test_an_entry_of_many_slow_commands_is_no_hang(start):
+    cluster = start(1)
+    with cluster.client(1) as client, client.pipeline() as transaction:
+        for _ in range(7):
+            transaction.append("slow", "x")
+        assert transaction.execute() == [1, 2, 3, 4, 5, 6, 7]
+
+
+def test_an_internal_error_is_a_metric_and_an_event(start):
+    cluster = start(1)
+    with cluster.client(1) as client:
+        for _ in range(2):
+            with pytest.raises(redis.ResponseError, match="internal error"):
+                client.append("defect", "x")
+        events = [line for line in client.execute_command("RAFT.EVENTS").splitlines() if b"internal" in line]
+    assert len(events) == 1 and b"in the command APPEND (KeyError)" in events[0]
+    assert "respraft_internal_errors_total 2.0" in cluster.http(1, "/metrics")[1]
+
+
+def children_of(pid):
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
+
+
+def has_ended(pid):
+    with contextlib.suppress(OSError):
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    return True
+
+
+@pytest.mark.parametrize("end", ["kill", "stop"])
+def test_the_watchdog_ends_with_its_node(start, end):
+    cluster = start(1)
+    [watchdog] = children_of(cluster.pid(1))
+    getattr(cluster, end)(1)
+    eventually(lambda: has_ended(watchdog))

@@ -1,0 +1,98 @@
+"""`respraft status`, the status page and RAFT.EVENTS on real clusters."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from respraft.cli.status import survey, survey_any
+from respraft.net.client import parse_server
+from respraft.server.stats.diagnosis import judge
+from tests.chaos.proxy import Proxy, Rule
+from tests.integration.clocks import clock_ahead
+from tests.integration.cluster import PATIENT, Cluster
+from tests.integration.commands import address, respraft
+from tests.integration.eventually import eventually
+from tests.integration.injection import injected
+
+
+def findings(cluster: Cluster, node_id: int) -> str:
+    """Return what is wrong, in the view of one node."""
+    return "\n".join(judge(survey(parse_server(address(cluster, node_id)))).findings)
+
+
+def findings_of_page(cluster: Cluster, node_id: int) -> str:
+    """Return what the status page of a node says."""
+    return "\n".join(json.loads(cluster.http(node_id, "/status.json")[1])["findings"])
+
+
+def test_a_dead_node_is_shown_with_a_remedy(cluster: Cluster) -> None:
+    healthy = respraft("status", address(cluster, 1))
+    assert healthy.stdout.startswith("The cluster works"), healthy  # The disk of a busy machine may be slow.
+    victim, other = cluster.followers()
+    cluster.kill(victim)
+    shown = respraft("status", address(cluster, other))
+    assert shown.returncode == 1
+    assert shown.stdout.startswith("The cluster works, but something is wrong.")
+    assert f"Node {victim} does not run" in shown.stdout
+    unreachable = respraft("status", address(cluster, victim))
+    assert unreachable.returncode == 1
+    assert "Name another node of the cluster" in unreachable.stderr
+    servers = [parse_server(address(cluster, number)) for number in (victim, other)]
+    assert len(survey_any(servers)) == 3
+
+
+def test_a_user_who_may_not_ask_gets_an_error_and_no_verdict(cluster: Cluster, tmp_path: Path) -> None:
+    password = tmp_path / "password"
+    password.write_text("pa55")
+    with cluster.client(1) as client:
+        client.execute_command("ACL SETUSER guest on >pa55 +raft.status")
+    refused = respraft("status", "--user", "guest", "--password-file", str(password), address(cluster, 1))
+    assert (refused.returncode, refused.stdout) == (2, "")
+    assert "refuses INFO: NOPERM" in refused.stderr
+
+
+def test_a_node_remembers_what_it_has_logged(cluster: Cluster) -> None:
+    victim, other = cluster.followers()
+    cluster.kill(victim)
+
+    expected = (f"cannot connect to node {victim}", f"node {cluster.leader()} leads in term")
+
+    def told() -> bool:
+        with cluster.client(other) as client:
+            text: str = client.execute_command("RAFT.EVENTS").decode()
+        return all(event in text for event in expected)
+
+    eventually(told, 30, what=f"node {other} remembers both events")
+
+
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    proxy = Proxy(1)
+    yield proxy
+    proxy.close()
+
+
+@pytest.mark.requires_tool("strace", "faketime")
+def test_a_wrong_clock_a_slow_disk_and_a_partition_are_named(tmp_path: Path, proxy: Proxy) -> None:
+    clocks = {3: clock_ahead(90)}
+    with Cluster(
+        tmp_path, settings=PATIENT, environments=clocks, between=lambda node: proxy.open(node.peer_port)
+    ) as cluster:
+        cluster.start()
+        clock = "The clock of node 3 is 90 s ahead of the others"
+        assert clock in findings(cluster, 1)
+        eventually(lambda: clock in findings_of_page(cluster, 1))
+        with cluster.client(1) as client, injected(cluster.pid(2), "fdatasync:delay_enter=200000"):
+
+            def is_slow() -> bool:
+                client.set("key", "value")
+                texts = findings(cluster, 1), findings_of_page(cluster, 1)
+                return all("The disk of node 2 is slow" in text for text in texts)
+
+            eventually(is_slow)
+        proxy.set([(2, 1), (2, 3), (1, 2), (3, 2)], Rule(held=True))
+        eventually(lambda: "Node 2 runs, but it is cut off from the leader" in findings(cluster, 2))
+        eventually(lambda: "Node 2 does not answer" in findings_of_page(cluster, 1))
+        eventually(lambda: "the network between them is broken" in findings_of_page(cluster, 2))

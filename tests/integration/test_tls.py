@@ -1,0 +1,132 @@
+"""TLS on all ports, with real certificates and clients."""
+
+import ssl
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.integration.certificates import Files
+from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration.commands import address, done, refused
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+
+
+@pytest.fixture
+def files(tmp_path: Path) -> Files:
+    return Files(tmp_path)
+
+
+def serial_number(cluster: Cluster, files: Files) -> int:
+    """Return the number of the certificate that a new connection to node 1 gets."""
+    address = (LOOPBACK, cluster.nodes[1].client_port)
+    return hash(ssl.get_server_certificate(address, ca_certs=str(files.authorities)))
+
+
+def test_clients_and_nodes_use_tls(make_cluster: ClusterFactory, files: Files) -> None:
+    cluster = make_cluster(settings=files.settings("required")).start()
+    for node_id in cluster.nodes:
+        with files.client(cluster, node_id) as client:
+            assert client.set(f"key:{node_id}", "x" * 100_000)
+            assert client.get("key:1") == b"x" * 100_000
+    with pytest.raises(redis.ResponseError, match="this port needs TLS"), cluster.client(1) as client:
+        client.ping()
+    command = ["redis-cli", "-p", str(cluster.nodes[2].client_port), "--tls"]
+    command += ["--cacert", str(files.authorities), "GET", "missing"]
+    assert subprocess.run(command, capture_output=True, check=False, timeout=60).stdout == b"\n"
+
+
+def test_a_certificate_of_another_authority_opens_no_link(
+    make_cluster: ClusterFactory, files: Files, tmp_path: Path
+) -> None:
+    cluster = make_cluster(settings=files.settings("required")).start()
+    cluster.stop(3)
+    (tmp_path / "stranger").mkdir()
+    stranger = Files(tmp_path / "stranger")
+    files.authority.cert_pem.write_to_path(stranger.authorities)
+    cluster.configure(3, **stranger.settings("required"))
+    cluster.launch(3)
+    eventually(lambda: "a TLS handshake has failed" in cluster.log_text(1))
+    with files.client(cluster, 1) as client:
+        assert client.set("a", 1)
+    assert cluster.log_text(3).count("is up") == 2, "the links of its first life"
+
+
+def test_certificates_are_replaced_while_the_cluster_runs(make_cluster: ClusterFactory, files: Files) -> None:
+    cluster = make_cluster(nodes=1, settings=files.settings("required")).start()
+    with files.client(cluster, 1) as client:
+        assert client.set("a", 1)
+        before = serial_number(cluster, files)
+        files.issue()
+        assert serial_number(cluster, files) != before
+        files.certificate.write_text("nonsense")
+        assert serial_number(cluster, files) != before
+        assert "The old ones stay in use" in cluster.log_text(1)
+        assert client.get("a") == b"1"
+
+
+def test_a_running_cluster_changes_to_tls(make_cluster: ClusterFactory, files: Files) -> None:
+    cluster = make_cluster(settings={}).start()
+    with cluster.client(1) as client:
+        client.set("n", 0)
+    for number, mode in enumerate(["optional", "required"]):
+        for node_id in cluster.nodes:
+            cluster.stop(node_id)
+            cluster.configure(node_id, **files.settings(mode))
+            cluster.start(node_id)
+            for each in cluster.nodes:
+                is_plain = not number and each > node_id
+                with cluster.client(each) if is_plain else files.client(cluster, each) as client:
+                    client.incr("n")
+    with files.client(cluster, 1) as client:
+        assert client.get("n") == b"18"
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        (None, "cannot be read: No such file or directory"),
+        ("nonsense", "cannot be used"),
+        ("another", "the key does not belong to the certificate"),
+    ],
+)
+def test_wrong_files_are_named(tmp_path: Path, files: Files, content: str | None, text: str) -> None:
+    if content is None:
+        files.certificate.unlink()
+    elif content == "another":
+        files.authority.issue_cert(LOOPBACK).private_key_pem.write_to_path(files.key)
+    else:
+        files.certificate.write_text(content)
+    cluster = Cluster(tmp_path / "cluster", nodes=1, settings=files.settings("required"))
+    config = tmp_path / "cluster" / "node-1" / "respraft.toml"
+    command = [sys.executable, "-m", "respraft", "server", "--config", str(config)]
+    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode == 2
+    assert text in done.stderr + done.stdout
+    assert not cluster.nodes[1].data.exists()
+
+
+def test_the_command_line_uses_tls_with_a_user_for_backups(
+    make_cluster: ClusterFactory, files: Files, tmp_path: Path
+) -> None:
+    cluster = make_cluster(nodes=1, settings=files.settings("required")).start()
+    with files.client(cluster, 1) as client:
+        client.acl_setuser(
+            "saver", enabled=True, passwords=["+secret"], commands=["+raft.status", "+raft.backup"]
+        )
+    place, backup = address(cluster, 1), tmp_path / "backup"
+    for password in ("", "secret"):
+        said = refused("backup", place, backup, REDISCLI_AUTH=password)
+        assert f"Write rediss://{place}" in said
+    assert "Name the file of its authority" in refused("backup", f"rediss://{place}", backup)
+    trusts = {"SSL_CERT_FILE": str(files.authorities), "REDISCLI_AUTH": "secret"}
+    done("backup", "--user", "saver", f"rediss://{place}", backup, **trusts)
+    assert backup.exists()
+    assert "has no permissions" in refused("bigkeys", "--user", "saver", f"rediss://{place}", **trusts)
+    with files.client(cluster, 1) as client:
+        client.acl_setuser("saver", enabled=True, commands=["+@all"], keys=["*"])
+    done("bigkeys", "--user", "saver", f"rediss://{place}", **trusts)
+    done("bench", "--user", "saver", f"rediss://{place}", "--seconds", 0.01, "--clients", 2, **trusts)

@@ -1,0 +1,175 @@
+"""Nodes are upgraded one at a time from each earlier release, and back, while clients go on.
+
+From the first release, all nodes are upgraded at once.
+"""
+
+import re
+from pathlib import Path
+
+import pytest
+import redis
+
+from respraft.replica.feature_level import FEATURE_LEVEL
+from respraft.version import VERSION
+from tests.fixtures.make import FIXTURES
+from tests.fixtures.record import FAR_MS, drawn, send, strings, text
+from tests.integration.clients import Incrementer, assert_counted_once, progress
+from tests.integration.cluster import PATIENT, REPOSITORY, Cluster, ClusterFactory
+from tests.integration.eventually import eventually
+from tests.integration.releases import COMMITS, FIRST, code_of, contents, open_cluster, plain_client
+
+
+def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, kept: int = 0) -> None:
+    """Restart each node with other code, the leader last. Clients of a node first go to another one.
+
+    The node `kept` keeps its code.
+    """
+    leader = cluster.leader()
+    for node_id in [*cluster.others(leader), leader]:
+        if node_id == kept:
+            continue
+        for client, home in zip(clients, cluster.others(node_id), strict=True):
+            client.move(home)
+        progress(clients, 10)
+        assert cluster.stop(node_id) == 0
+        cluster.nodes[node_id].code = code
+        cluster.start(node_id)
+        clients[0].move(node_id)
+        progress(clients, 10)
+
+
+def run_much(cluster: Cluster, key: str) -> None:
+    """Run a transaction that only release 0.1.0 allows, on each node."""
+    for node_id in cluster.nodes:
+        with cluster.client(node_id) as client, client.pipeline() as transaction:
+            transaction.set(f"{key}:{node_id}", "done")
+            for _ in range(20_000):
+                transaction.execute_command("GEODIST", "none", "a", "b")
+            transaction.execute()
+
+
+def test_each_release_has_a_commit() -> None:
+    assert {path.name for path in FIXTURES.iterdir() if path.name[0].isdigit()} == {*COMMITS, VERSION}
+
+
+@pytest.mark.parametrize("release", COMMITS)
+def test_clients_notice_neither_an_upgrade_nor_the_way_back(
+    release: str, make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    old = code_of(COMMITS[release], tmp_path)
+    cluster = make_cluster(settings=PATIENT)
+    for node in cluster.nodes.values():
+        node.code = old
+    cluster.start()
+    clients = [Incrementer(cluster, "counter", home) for home in (1, 2)]
+    # The way back is open until the last node has the new release, because the feature level rises then.
+    kept = cluster.leader()
+    replace_code(cluster, REPOSITORY, clients, kept=kept)
+    if release == "0.1.0":
+        run_much(cluster, "mixed")
+    replace_code(cluster, old, clients, kept=kept)
+    replace_code(cluster, REPOSITORY, clients)
+    eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
+    with pytest.raises(redis.ResponseError, match="too much work"):
+        run_much(cluster, "upgraded")
+    for client in clients:
+        client.stop()
+    with cluster.client(1) as client:
+        assert_counted_once(clients, int(client.get("counter") or 0))
+    assert_same_rows(cluster)
+
+
+def assert_same_rows(cluster: Cluster) -> None:
+    """Let the nodes compare their rows."""
+    cluster.stop(1)
+    with (cluster.nodes[1].directory / "respraft.toml").open("a") as file:
+        file.write("[storage]\ncompare_interval_s = 1\n")
+    cluster.start(1)
+    with cluster.client(1) as client:
+        client.execute_command("RAFT.TRANSFER_LEADER", 1)
+    same = re.compile(r'respraft_state_comparisons_total{outcome="same"} [1-9]')
+    eventually(lambda: same.search(cluster.http(1, "/metrics")[1]))
+    others = re.compile(r'respraft_state_comparisons_total{outcome="(?!same)\w+"} [1-9]')
+    assert not any(others.search(cluster.http(node_id, "/metrics")[1]) for node_id in cluster.nodes)
+
+
+def restart(cluster: Cluster, code: Path, *node_ids: int) -> None:
+    """Stop those of these nodes that run, and start all of them with other code."""
+    for node_id in node_ids:
+        if cluster.nodes[node_id].alive:
+            assert cluster.stop(node_id) == 0
+        cluster.nodes[node_id].code = code
+    cluster.start(*node_ids)
+
+
+def flush(cluster: Cluster, node_id: int) -> None:
+    with plain_client(cluster, node_id) as client:
+        client.get("any")  # The node has applied all writes.
+        client.execute_command("RAFT.SNAPSHOT", "NOW")
+
+
+def test_nodes_of_the_first_release_get_the_same_rows_wherever_their_states_end(tmp_path: Path) -> None:
+    with open_cluster(tmp_path, code_of(FIRST, tmp_path), nodes=3) as cluster:
+        cluster.start()
+        for node_id in (1, 2):  # Node 3 has all its data in the log.
+            send(cluster, [*strings(f"before-{node_id}"), *drawn(node_id, 600)], checked=False)
+            flush(cluster, node_id)
+        cluster.kill(2)  # It gets the last entries of the first release from a new leader.
+        send(cluster, drawn(3, 600), checked=False)
+        expected = contents(cluster)
+        cluster.kill(1, 3)
+        restart(cluster, REPOSITORY, 1, 3)
+        assert contents(cluster, 3) == expected
+        send(cluster, [("APPEND", "before-1:5000", "!"), ("RPUSH", "list", *range(3000))])
+        restart(cluster, REPOSITORY, 2)
+        assert contents(cluster, 2) == contents(cluster, 1)
+        assert_same_rows(cluster)
+
+
+def test_values_of_the_first_release_return_when_a_rolling_upgrade_is_complete(tmp_path: Path) -> None:
+    later = code_of(COMMITS["0.2.0"], tmp_path)
+    with open_cluster(tmp_path, code_of(FIRST, tmp_path), nodes=3) as cluster:
+        send(cluster.start(), strings("old"))
+        expected = contents(cluster)
+        for node_id in cluster.nodes:
+            flush(cluster, node_id)
+        restart(cluster, later, 1, 2, 3)
+        eventually(lambda: cluster.status(1)["feature_level"] == 2)
+        cluster.kill(2)  # Its state has no format mark yet.
+        restart(cluster, REPOSITORY, 2)
+        restart(cluster, REPOSITORY, 1)
+        writes = [("APPEND", "old:5000", "new"), ("SET", "old:4097", text("new", 4500))]
+        send(cluster, [*writes, ("PEXPIREAT", "old:4088", FAR_MS)])
+        mixed = contents(cluster, 3)
+        assert contents(cluster, 1) == contents(cluster, 2) == mixed != expected
+        restart(cluster, later, 1)  # The way back.
+        assert contents(cluster, 1) == mixed
+        restart(cluster, REPOSITORY, 1)
+        restart(cluster, REPOSITORY, 3)
+        eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
+        expected |= {key: mixed[key] for key in ("0 b'old:5000'", "0 b'old:4097'")}
+        expected["0 b'old:4088'"][1] = FAR_MS
+        for node_id in cluster.nodes:
+            assert contents(cluster, node_id) == expected
+        assert_same_rows(cluster)
+
+
+def test_a_node_of_the_first_release_is_refused_with_the_instruction_to_stop_all_nodes(
+    tmp_path: Path,
+) -> None:
+    with open_cluster(tmp_path, code_of(FIRST, tmp_path), nodes=3) as cluster:
+        send(cluster.start(), [("SET", "key", "value")])
+        assert cluster.stop(3) == 0
+        cluster.nodes[3].code = REPOSITORY
+        cluster.launch(3)
+        told = r"runs the first release .* All nodes have to be stopped for this upgrade"
+        for node_id, line in (
+            (3, rf"this node refuses node 1 at \S+ node 1 {told}"),
+            (3, rf"refused a node at \S+ node [12] {told}"),
+            (1, rf"node 1 {told}"),
+        ):
+            eventually(lambda: re.search(line, cluster.log_text(node_id)), what=line)  # noqa: B023
+        send(cluster, [("APPEND", "key", "!")])
+        restart(cluster, REPOSITORY, 1, 2)
+        cluster.wait_ready()
+        assert contents(cluster, 3) == {"0 b'key'": ["string", -1, "b'value!'"]}

@@ -1,0 +1,76 @@
+"""This version opens all that earlier releases have written, and shows every key as they did.
+
+`tests/fixtures/record.py` has run these releases, and made the archives.
+"""
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from respraft.config.loader import load
+from tests.fixtures.record import run_library, run_respraft, shown, unpacked
+from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
+
+LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{commit}" for commit in COMMITS.values()]]
+
+
+def assert_shows(cluster: Cluster, path: Path, *, strings_only: bool = False) -> None:
+    expected: dict[str, Any] = json.loads(path.read_text())
+    assert shown(cluster, strings_only=strings_only) == expected
+    for database in range(16):
+        with plain_client(cluster, database=database) as client:
+            count = sum(key.startswith(f"{database} ") for key in expected)
+            assert client.dbsize() == len(client.keys()) == count
+
+
+@pytest.mark.parametrize("name", [FIRST, *LATER])
+def test_a_data_directory_has_every_key_also_after_a_crash_and_a_restart(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path)
+    with open_cluster(tmp_path, REPOSITORY) as cluster:
+        shutil.copytree(archive / "data", cluster.nodes[1].data)
+        for end in (cluster.kill, cluster.stop, cluster.kill):
+            assert_shows(cluster.start(), archive / "data.json", strings_only=name == FIRST)
+            end(1)
+
+
+@pytest.mark.parametrize("name", LATER)
+def test_a_backup_has_every_key(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path)
+    run_respraft(REPOSITORY, "verify", archive / "backup")
+    with open_cluster(tmp_path, REPOSITORY) as cluster:
+        configuration = cluster.nodes[1].directory / "respraft.toml"
+        run_respraft(REPOSITORY, "restore", archive / "backup", "--config", configuration)
+        assert_shows(cluster.start(), archive / "backup.json")
+
+
+def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) -> None:
+    archive = unpacked(LATER[-1], tmp_path)
+    run_respraft(REPOSITORY, "export", archive / "backup", tmp_path / "dump.rdb")
+    with open_cluster(tmp_path, REPOSITORY) as cluster:
+        address = f"127.0.0.1:{cluster.start().nodes[1].client_port}"
+        run_respraft(REPOSITORY, "import", tmp_path / "dump.rdb", address)
+        found = shown(cluster, strings_only=True)
+    expected = json.loads((archive / "backup.json").read_text())
+    strings = {key: value for key, value in expected.items() if key[0].isdigit() and value[0] == "string"}
+    assert {key: found.get(key) for key in strings} == strings
+
+
+@pytest.mark.parametrize("name", [FIRST, *LATER])
+def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path)
+    assert run_library(REPOSITORY, archive / "library") == json.loads((archive / "library.json").read_text())
+
+
+@pytest.mark.parametrize("name", [FIRST, *COMMITS.values()])
+def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
+    warnings = load(unpacked(name, tmp_path) / "respraft.toml").warnings
+    assert [warning.split()[0] for warning in warnings] == (["server.workers"] if name == FIRST else [])
+
+
+def test_a_node_starts_with_a_key_of_the_first_release_and_warns_of_it(tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=1, settings={"server": {"workers": 4}}) as cluster:
+        assert "WARNING respraft.cli.main server.workers is ignored" in cluster.start().log_text(1)

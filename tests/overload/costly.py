@@ -1,0 +1,235 @@
+"""Find commands and functions whose charge is too low for their time: `python -m tests.overload.costly`.
+
+Scripts and transactions end when the charges of what they have done reach a limit. Here a script repeats each
+call of `costly.txt` until its limit, on small and on large keys. Then a transaction runs some of the commands
+that the script has called. Its time and charge show how long it would take until the limit.
+
+Seconds are those of one core that has nothing else to do (`_pace`). The modules must be compiled.
+"""
+
+import argparse
+import itertools
+import random
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from benchmarks.table import markdown
+from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
+from respraft.engine.budget import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
+from respraft.engine.definition import NO_SCRIPT, Args, Kind
+from respraft.engine.multi import COMMANDS_MAX, encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.engine.table import CommandTable
+from respraft.replica.feature_level import FEATURE_LEVEL
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
+from respraft.storage.state import RocksStateStore
+
+CALLS: Final = Path(__file__).with_name("costly.txt")
+
+SECONDS_MAX: Final = {"script": 0.6, "transaction": 1.3}
+"""How long each may take."""
+
+LOOP_S: Final = 0.001
+"""What the loop of `_pace` takes on the machine of `docs/performance.md` while nothing else runs there."""
+
+TRIES: Final = 3
+"""Measure so often what takes too long, because other programs may have disturbed it."""
+
+NOW_MS: Final = 1_700_000_000_000
+SIZES: Final = {"small": 100, "large": 20_000}
+"""Elements of the keys. Collections with few elements are stored in another form."""
+
+REPEATED: Final = 200
+"""How often a call is repeated, unless the limit comes first."""
+
+FEW: Final = 200
+"""Commands of the transaction that shows how many commands the limit allows."""
+
+SHARE: Final = 0.1
+"""How much of the limit the measured transaction uses. With less, work that is done once would count for too
+much."""
+
+SCRIPT: Final = """
+local size, pattern, dump = unpack(ARGV)
+local call = redis.pcall
+local value, zeros, hash, list = 'value:' .. size, 'zeros:' .. size, 'hash:' .. size, 'list:' .. size
+local set, sorted_set, places = 'set:' .. size, 'sorted_set:' .. size, 'places:' .. size
+local stream, hyperloglog, sparse = 'stream:' .. size, 'hyperloglog', 'sparse'
+local text, many, scores, fields = string.rep('x', 1000), {}, {}, {}
+for i = 1, 1000 do many[i] = 'w' .. i end
+for i = 1, 1000, 2 do scores[i], scores[i + 1] = i, 'w' .. i end
+for i = 1, 999, 3 do fields[i], fields[i + 1], fields[i + 2] = 'get', 'u8', i end
+local json, packed = cjson.encode(many), cmsgpack.pack(many)
+for i = 1, %s do %s end
+"""
+
+
+_Weight: TypeAlias = tuple[float, tuple[float, ...]]
+
+
+class Machine:
+    """A keyspace with a small and a large key of each type."""
+
+    def __init__(self, path: Path) -> None:
+        self._store = RocksStateStore(path, write_buffer_bytes=64 << 20, block_cache_bytes=64 << 20)
+        self.machine = KeyspaceMachine(self._store, lookup=lookup, rng=random.Random(0))
+        self.machine.use_level(FEATURE_LEVEL)
+        self._index = 0
+        for size, count in SIZES.items():
+            for words in _keys(size.encode(), count):
+                self.run(words)
+        self.run([b"PFADD", b"hyperloglog", *[b"%d" % number for number in range(50_000)]])
+        self.run([b"PFADD", b"sparse", *[b"%d" % number for number in range(500)]])
+        self.run([b"MSET", *[b"key:%d" % (number // 2) for number in range(20_000)]])
+        self.machine.flush()
+
+    def run(self, args: Args) -> Reply:
+        """Run a command in a log entry of its own."""
+        self._index += 1
+        [reply] = self.machine.apply(self._index, NOW_MS, [args], [], ())
+        self.machine.commit({})
+        return reply
+
+    def close(self) -> None:
+        """Close the store."""
+        self._store.close()
+
+    def reset(self) -> None:
+        """Take back all changes."""
+        self.machine.restore(self._store)
+
+    def measure(self, call: str, size: str) -> Iterator[tuple[float, str]]:
+        """Yield how many seconds a call could take until the limit, and who calls."""
+        self.reset()
+        dump = self.run([b"DUMP", b"hash:" + size.encode()])
+        assert isinstance(dump, bytes)
+        words = [b"0", size.encode(), b"*" + b"?" * 16_000 + b"x", dump]
+        seen: list[tuple[int, Args]] = []
+        self.machine.show_scripts(lambda database, args: seen.append((database, args)))
+        self.run([b"EVAL", (SCRIPT % (REPEATED, call)).encode(), *words])
+        self.machine.show_scripts(None)
+        yield self._measure_script(call, words), "script"
+        if seen:
+            yield self._measure_transaction(seen), "transaction"
+
+    def _measure_script(self, call: str, words: Args) -> float:
+        """Return how many seconds a script may repeat a call."""
+        self.reset()
+        took_s, parts = self._weigh([b"EVAL", (SCRIPT % ("math.huge", call)).encode(), *words])
+        assert parts == (1.0,), "it has reached a limit"
+        return took_s
+
+    def _measure_transaction(self, calls: list[tuple[int, Args]]) -> float:
+        """Return how many seconds the largest transaction takes that repeats these calls."""
+        count, part = FEW, 0.0
+        while part < SHARE:
+            transaction = list(itertools.islice(itertools.cycle(calls), count))
+            self.reset()
+            args = encode_transaction([args for _, args in transaction], [each for each, _ in transaction])
+            took_s, parts = self._weigh(args)
+            part = max(*parts, count / COMMANDS_MAX)
+            count = int(count / part * SHARE) + 1
+        return took_s / part
+
+    def _weigh(self, args: Args) -> _Weight:
+        """Run a command. Return its seconds, and its part of each limit."""
+        execution = self.machine._execution
+        context = execution._context
+        pace, began_s = _pace(), time.thread_time()
+        reply = self.run(args)
+        took_s = (time.thread_time() - began_s) * 2 / (pace + _pace())
+        if isinstance(reply, ReplyError):
+            assert "too much" in reply.text, reply.text
+            return took_s, (1.0,)
+        elements = context.work_max - context.work_left
+        return took_s, (
+            elements / context.work_max,
+            (COMMAND_BYTES_MAX - context.bytes_left) / COMMAND_BYTES_MAX,
+            self.machine._keyspace.written_bytes / 2 / ENTRY_BYTES_MAX,
+        )
+
+
+def _pace() -> float:
+    """Return how many times as long as usual everything takes now, because of other programs."""
+    times = []
+    for _ in range(2):
+        began_s = time.thread_time()
+        texts = {number & 255: b"%d" % number for number in range(10_000)}
+        times.append(time.thread_time() - began_s)
+        assert texts
+    return min(times) / LOOP_S
+
+
+def _keys(size: bytes, count: int) -> Iterator[Args]:
+    numbers = range(count)
+    members = [b"m%d" % number for number in numbers]
+    yield [b"SET", b"value:" + size, b"\x7f" * (count * 40)]
+    yield [b"SET", b"zeros:" + size, bytes(count * 40)]
+    yield [b"HSET", b"hash:" + size, *[b"f%d" % (number // 2) for number in range(2 * count)]]
+    yield [b"RPUSH", b"list:" + size, *[b"e%d" % number for number in numbers]]
+    yield [b"SADD", b"set:" + size, *members]
+    scored = [word for number in numbers for word in (b"%d" % number, members[number])]
+    yield [b"ZADD", b"sorted_set:" + size, *scored]
+    draws = random.Random(1)
+    located: list[bytes] = []
+    for member in members:
+        located += b"%f" % draws.uniform(-180, 180), b"%f" % draws.uniform(-85, 85), member
+    yield [b"GEOADD", b"places:" + size, *located]
+    stream = b"stream:" + size
+    for number in range(1, count // 10 + 10):
+        yield [b"XADD", stream, b"%d-1" % number, b"field", b"value"]
+    yield [b"XGROUP", b"CREATE", stream, b"g", b"0"]
+    yield [b"XREADGROUP", b"GROUP", b"g", b"c", b"COUNT", b"%d" % (count // 20), b"STREAMS", stream, b">"]
+
+
+def calls() -> list[str]:
+    """Return the lines of `costly.txt`."""
+    return [line for line in CALLS.read_text(encoding="ascii").splitlines() if line and line[0] != "#"]
+
+
+def missing(lines: list[str]) -> list[str]:
+    """Return the names of commands that no line calls."""
+    text = "\n".join(lines)
+    names = [
+        definition.full_name.replace("|", "', '")
+        for command in CommandTable(KEYSPACE_COMMANDS).commands
+        for definition in (command, *command.subcommands.values())
+        if definition.function is not None
+        and definition.kind is not Kind.ANYWHERE
+        and not definition.flags & NO_SCRIPT
+        and not definition.name.endswith(b"|HELP")
+    ]
+    return [name for name in names if f"'{name}'" not in text]
+
+
+def main() -> int:
+    """Return 1 if something takes too long."""
+    parser = argparse.ArgumentParser(prog="python -m tests.overload.costly", description=__doc__)
+    parser.add_argument("--only", default="", help="measure lines with this text")
+    options = parser.parse_args()
+    results = []
+    with tempfile.TemporaryDirectory() as directory:
+        machine = Machine(Path(directory))
+        for call, size in itertools.product([call for call in calls() if options.only in call], SIZES):
+            measured = [*machine.measure(call, size)]
+            for _ in range(1, TRIES):
+                if any(took_s > SECONDS_MAX[kind] for took_s, kind in measured):
+                    measured = [*map(min, measured, machine.measure(call, size))]
+            for took_s, kind in measured:
+                results.append((took_s, kind, size, call))
+                print(f"{took_s:.2f} {kind} {size} {call}", flush=True)
+        machine.close()
+    slow = sorted((result for result in results if result[0] > SECONDS_MAX[result[1]]), reverse=True)
+    rows = [(f"{took_s:.2f}", kind, size, f"`{call}`") for took_s, kind, size, call in slow]
+    allowed = " and ".join(f"{seconds} s for a {kind}" for kind, seconds in SECONDS_MAX.items())
+    print(f"\nLonger than {allowed}:\n" + markdown([("s", "in a", "keys", "call"), *rows]))
+    return int(bool(slow))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

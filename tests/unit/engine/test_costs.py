@@ -1,0 +1,133 @@
+"""Operations that take long count for much, so a script cannot repeat them often.
+
+`python -m tests.overload.costly` measures whether the charges are right.
+"""
+
+import pytest
+
+from respraft.engine.budget import TRANSACTION_WORK_MAX, WORK_LEVEL
+from respraft.engine.costs import PENDING_ELEMENTS, spend_more
+from respraft.engine.definition import Args, defined
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import OK
+from tests.overload.costly import calls, missing
+from tests.unit.engine.test_context import Session as ContextSession
+from tests.unit.engine.test_multi import NOON, Session
+
+
+@pytest.mark.parametrize(
+    ("call", "times_max"),
+    [
+        ("'keys', '*' .. string.rep('?', 16000)", 15),
+        ("'hscan', 'hash', 0, 'match', string.rep('x', 16000)", 15),
+        ("'hrandfield', 'hash', -100", 100),
+        ("'srandmember', 'set', -100", 100),
+        ("'zrandmember', 'sorted_set', -100", 100),
+        ("'restore', 'copy', 0, redis.call('dump', 'hash'), 'replace'", 50),
+        ("'geosearch', 'places', 'fromlonlat', 13, 38, 'byradius', 1, 'km'", 5000),
+        ("'incrbyfloat', 'number', 0.1", 5000),
+        ("'hincrbyfloat', 'hash', 'number', 0.1", 5000),
+    ],
+)
+def test_a_script_cannot_repeat_this_often(call: str, times_max: int) -> None:
+    session = Session()
+    numbers = [str(number) for number in range(2000)]
+    session.run("HSET", "hash", *numbers)
+    session.run("SADD", "set", "member", *numbers)
+    session.run("ZADD", "sorted_set", *numbers)
+    called: list[Args] = []
+    session.machine.show_scripts(lambda _database, args: called.append(args))
+    reply = session.run("EVAL", f"while true do redis.call({call}) end", 0)
+    assert isinstance(reply, ReplyError)
+    assert "too much work" in reply.text
+    assert len(called) <= times_max + 1
+
+
+def test_a_transaction_counts_the_work_of_its_commands_from_a_feature_level_on() -> None:
+    session = Session()
+    lines = ["SET k 1"] + ["GEODIST none a b"] * 20_000
+    assert session.transaction(*lines) == [OK, *[None] * 20_000]
+    session.machine.use_level(WORK_LEVEL)
+    reply = session.transaction("SET k 2", *lines)
+    assert isinstance(reply, ReplyError) and "too much work" in reply.text
+    assert session.run("GET", "k") == b"1"
+
+
+def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scripts() -> None:
+    session = Session()
+    session.machine.use_level(WORK_LEVEL)
+    number = TRANSACTION_WORK_MAX // PENDING_ELEMENTS + 1
+    session.run("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
+    for first in range(1, number, 500):
+        lines = [f"XADD stream {each}-1 a b" for each in range(first, first + 500)]
+        assert isinstance(session.transaction(*lines), list)
+    read = "XREADGROUP GROUP group consumer STREAMS stream"
+    assert not isinstance(session.run(*read.split(), ">"), ReplyError)
+    assert not isinstance(session.run(*read.split(), 0), ReplyError)
+    assert isinstance(session.transaction(f"{read} 0"), ReplyError)
+
+
+def test_a_single_read_may_do_such_work_too() -> None:
+    context = ContextSession().context
+    context.level, context.revision = WORK_LEVEL, 0
+    context.begin(10)
+    spend_more(context, 100)
+    context.spend(10)
+    assert context.work_max - context.work_left == 110, "the turn ends early"
+    context.begin(10)
+    context.inside = True
+    with pytest.raises(ReplyError, match="too much work"):
+        spend_more(context, 100)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "%s",
+        "local work = coroutine.wrap(function() %s end) work()",
+        # It runs again, in a new Lua state.
+        "local t = {} for i = 1, 9 do t[i] = redis.call('GETRANGE', 'text', i, -1) end %s",
+    ],
+)
+def test_a_script_and_its_commands_share_a_limit(script: str) -> None:
+    session = Session()
+    session.run("SET", "text", "x" * 2_000_000)
+    session.run("SADD", "set", *range(2000))
+    work = """
+        for i = 1, tonumber(ARGV[1]) do redis.pcall('SINTERCARD', 2, 'set', 'set') end
+        for i = 1, tonumber(ARGV[2]) do end"""
+    session.machine.use_level(WORK_LEVEL)
+    assert session.run("EVAL", script % work, 0, 22, 200_000) is None
+    assert session.run("EVAL", script % work, 0, 10, 700_000) is None
+    reply = session.run("EVAL", script % work, 0, 22, 700_000)
+    assert isinstance(reply, ReplyError) and "too much work" in reply.text
+
+
+def test_a_script_that_only_reads_has_the_limit_of_other_scripts() -> None:
+    session = Session()
+    session.run("SADD", "set", *range(1000))
+    script = "for i = 1, tonumber(ARGV[1]) do redis.call('SINTERCARD', 2, 'set', 'set') end return 'done'"
+    replies = []
+    for times in (40, 60):
+        args = [b"EVAL_RO", script.encode(), b"0", b"%d" % times]
+        replies += session.machine.read([(0, args)], NOON, NOON) or []
+    assert replies[0] == b"done"
+    assert isinstance(replies[1], ReplyError) and "too much work" in replies[1].text
+
+
+def test_commands_that_run_together_count_nothing() -> None:
+    """They do not run together on each node."""
+    assert [each.name for each in defined() if each.together is not None and each.work] == []
+
+
+def test_each_command_is_measured() -> None:
+    assert missing(calls()) == []
+
+
+def test_a_large_value_can_be_restored() -> None:
+    session = Session()
+    session.run("SADD", "set", *range(50_000))
+    dump = session.run("DUMP", "set")
+    assert isinstance(dump, bytes)
+    assert session.run("RESTORE", "copy", 0, dump) == OK
+    assert session.run("SCARD", "copy") == 50_000

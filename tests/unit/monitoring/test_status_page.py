@@ -1,0 +1,182 @@
+"""The figures of the status page, and who may see them."""
+
+import base64
+import json
+import logging
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from hashlib import sha256
+from typing import Any
+
+import pytest
+
+from respraft.config import ClientConfig
+from respraft.monitoring.cluster_events import ClusterEvents
+from respraft.monitoring.node_reports import Reports
+from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
+from respraft.resp.replies import OK
+from respraft.server.clients.auth import Gate
+from respraft.server.commands.table import COMMANDS
+from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.stats import metrics
+from respraft.server.stats.events import EventLog
+from tests.unit.commands.keyspace import Keyspace
+from tests.unit.server.commands.fakes import STATUS, make_accounts, member
+
+
+class Page:
+    """A page of node 1, which has heard of no other node."""
+
+    def __init__(self) -> None:
+        self.now_s = 0.0
+        self.writes = 0
+        self.status = STATUS
+        self.log = EventLog()
+        self.page = StatusPage(
+            Reports(lambda _to, _data: None, applied_index=lambda: self.status.applied_index),
+            ClusterEvents(self.log, lambda _to, _data: None),
+            status=lambda: self.status,
+            peers=dict,
+            ready=lambda: (False, "belongs to no cluster"),
+            writes=lambda: self.writes,
+            admits=lambda _host, _site, _authorization: True,
+            monotonic_s=lambda: self.now_s,
+        )
+
+    def tick(self, writes: int = 0) -> None:
+        self.now_s += PERIOD_S
+        self.writes += writes
+        self.page.tick()
+
+    def figures(self, *, everything: bool = True) -> dict[str, Any]:
+        figures: dict[str, Any] = json.loads(self.page.figures(everything=everything))
+        return figures
+
+
+def test_the_page_shows_all_members_and_the_verdict() -> None:
+    figures = Page().figures()
+    assert [row["id"] for row in figures["nodes"]] == [1, 2, 3]
+    assert [row["behind"] for row in figures["nodes"]] == [2, None, None]
+    assert figures["headline"] == "The cluster does not work."
+    assert "Start the missing nodes" in figures["findings"][0]
+    assert "If node 2 or node 3 runs" in figures["findings"][-1]
+
+
+def test_strangers_see_no_address_and_no_event() -> None:
+    page = Page()
+    page.log.handle(logging.LogRecord("respraft.raft", logging.INFO, "", 0, "node 1 leads", (), None))
+    assert page.figures()["events"][0]["text"] == "node 1 leads"
+    assert "127.0.0.1" in page.page.figures(everything=True).decode()
+    shown = page.figures(everything=False)
+    assert (shown["events"], shown["cluster"]) == (None, "")
+    assert "127.0.0.1" not in json.dumps(shown)
+
+
+def test_a_node_without_a_cluster_says_so() -> None:
+    page = Page()
+    page.status = replace(STATUS, members=())
+    assert page.figures()["findings"] == ["This node is not ready: belongs to no cluster."]
+
+
+def test_the_history_has_rates_and_is_limited() -> None:
+    page = Page()
+    page.tick(writes=500)
+    metrics.COMMAND_SECONDS.add([0.010, 0.030])
+    page.tick(writes=20)
+    page.tick()
+    figures = page.figures()
+    assert figures["writes"] == [500, 20, 0]
+    assert figures["write_ms"] == [None, 20.0, None]
+    for _ in range(HISTORY_S):
+        page.tick()
+    assert len(page.figures()["writes"]) == HISTORY_S
+
+
+def test_the_figures_are_made_once_in_a_period() -> None:
+    page = Page()
+    first = page.figures()
+    page.status = replace(STATUS, members=(member(1),))
+    assert page.figures() == first
+    page.tick()
+    assert len(page.figures()["nodes"]) == 1
+
+
+def test_the_browser_may_run_the_own_script_and_nothing_else() -> None:
+    html, policy = Page().page.html()
+    [script] = re.findall(b"<script>(.*?)</script>", html, re.DOTALL)
+    assert f"script-src 'sha256-{base64.b64encode(sha256(script).digest()).decode()}';" in policy
+    assert policy.startswith("default-src 'none';")
+    assert "unsafe" not in policy
+    assert not re.findall(rb"innerHTML|insertAdjacentHTML|document\.write|https?://(?!www\.w3\.org)", html)
+
+
+def login(name: str, password: str) -> str:
+    return "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()
+
+
+def visitors(
+    requirepass: str, *, site: str = "10.0.0.1:7201", warn: Callable[[str], None] = print
+) -> Callable[[str, str], bool]:
+    """Return who may see everything of the page at `site`. The user `reader` may only read."""
+    accounts = make_accounts(requirepass)
+    keyspace = Keyspace()
+    assert keyspace.apply([b"ACL", b"SETUSER", b"reader", b"on", b">secret", b"+@read", b"~*"]) == OK
+    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
+    accounts.follow(
+        lambda: keyspace.machine.users,
+        effects,
+        describe=lambda _client: b"",
+        keeps_channels=lambda _client: True,
+    )
+    found = Visitors(accounts, Gate(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
+    return lambda host, authorization: found.admits(host, site, authorization)
+
+
+def test_without_a_password_only_this_machine_sees_everything() -> None:
+    admits = visitors("")
+    assert admits("127.0.0.1", "")
+    assert not admits("10.0.0.9", "")
+    assert not admits("10.0.0.9", login("default", "x"))
+
+
+@pytest.mark.parametrize(
+    ("site", "admitted"),
+    [
+        ("127.0.0.1:7201", True),
+        ("127.0.0.1", True),
+        ("[::1]:7201", True),
+        ("[::1]", True),
+        ("localhost:7201", True),
+        ("", True),  # HTTP/1.0. No browser sends this.
+        ("page.example.com:7201", False),
+        ("page.example.com", False),
+        ("127.0.0.1.example.com:7201", False),
+        ("localhost.:7201", False),
+    ],
+)
+def test_without_a_password_a_page_of_the_internet_cannot_read_the_events(site: str, admitted: bool) -> None:
+    assert visitors("", site=site)("127.0.0.1", "") is admitted
+    assert visitors("", site=site)("127.0.0.1", login("default", "x")) is admitted
+    assert visitors("secret", site=site)("127.0.0.1", login("default", "secret"))
+
+
+def test_with_a_password_everybody_must_log_in() -> None:
+    warnings: list[str] = []
+    admits = visitors("secret", warn=warnings.append)
+    assert not admits("127.0.0.1", "")
+    assert admits("10.0.0.9", login("default", "secret"))
+    assert admits("10.0.0.9", login("", "secret"))
+    assert warnings == []
+    assert not admits("10.0.0.9", login("default", "wrong"))
+    assert not admits("10.0.0.9", login("nobody", "secret"))
+    assert warnings == ["a visitor of the status page at 10.0.0.9 has sent a wrong password"] * 2
+
+
+@pytest.mark.parametrize("sent", ["Basic", "Basic !", "Basic w6", "Bearer secret", "Digest x=y"])
+def test_a_login_that_makes_no_sense_is_refused(sent: str) -> None:
+    assert not visitors("secret")("127.0.0.1", sent)
+
+
+def test_a_user_without_the_right_to_run_the_command_sees_no_events() -> None:
+    assert not visitors("secret")("127.0.0.1", login("reader", "secret"))

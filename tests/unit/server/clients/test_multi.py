@@ -1,0 +1,51 @@
+"""A client can neither fill the memory of a node with a transaction, nor keep all nodes busy with it."""
+
+from unittest.mock import patch
+
+from respraft.commands.registry import lookup
+from respraft.engine.acl import User
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import QUEUED
+from respraft.server.clients import multi as module
+from respraft.server.clients.multi import WATCHED_BYTES_MAX, Transaction
+from respraft.server.commands import multi
+from tests.unit.server.commands.fakes import FakeServer
+
+
+def test_a_transaction_with_too_many_words_is_refused() -> None:
+    transaction = Transaction(0)
+    definition = lookup(b"DEL")
+    assert definition is not None
+    with patch.object(module, "WORDS_MAX", 10):
+        assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
+        assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
+        refusal = transaction.add(definition, [b"DEL", b"a", b"b"])
+    assert isinstance(refusal, ReplyError)
+    assert "at most 100000 commands, 10 words" in refusal.text
+
+
+def test_a_connection_cannot_watch_any_number_of_keys() -> None:
+    server = FakeServer()
+    with patch.object(multi, "WATCHED_MAX", 2):
+        assert str(server.run(b"WATCH a b c")) == (
+            "ERR too many watched keys: at most 2. Send UNWATCH, or EXEC"
+        )
+
+
+def test_a_connection_cannot_watch_very_long_keys() -> None:
+    """EXEC takes their names along into the log."""
+    server = FakeServer()
+    server.caller.watch.revisions[0, b"a" * WATCHED_BYTES_MAX] = 1
+    assert str(server.run(b"WATCH b")).startswith("ERR the names of the watched keys are too long")
+
+
+def test_exec_runs_no_local_command_that_the_rules_forbid_by_now() -> None:
+    server = FakeServer()
+    server.caller.transaction = transaction = Transaction(0)
+    definition = server.table.named(b"config|set")
+    assert definition is not None
+    transaction.add(definition, b"CONFIG SET timeout 7".split())
+    server.caller.user = User(b"alice")  # Without any rights.
+    [refused] = server.run(b"EXEC")  # type: ignore[misc]
+    assert isinstance(refused, ReplyError) and refused.code == "NOPERM"
+    assert server.node_config.client.idle_timeout_s != 7

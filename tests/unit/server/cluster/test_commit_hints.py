@@ -1,0 +1,76 @@
+"""The leader reports a commit at once to the followers whose clients wait for its effects."""
+
+import pytest
+
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import LIST_EVENT, STRING_EVENT
+from respraft.raft.message import NOBODY, NodeId
+from respraft.server.cluster.commit_hints import Interests
+from respraft.server.runtime.effect_queue import EffectQueue
+from tests.unit.server.runtime.test_effect_queue import Listener
+
+
+class Nodes:
+    """Node 1 leads, and node 2 follows. Notices and effects arrive at once."""
+
+    def __init__(self) -> None:
+        self.notices = 0
+        self.reported: list[NodeId] = []
+        self.effects = {
+            node_id: EffectQueue(want=lambda _kinds: None, call_soon=lambda call: call())
+            for node_id in (1, 2)
+        }
+        self.leader, self.follower = self._make(1, NOBODY), self._make(2, 1)
+        self._listener = Listener()
+
+    def _make(self, node_id: NodeId, leader: NodeId) -> Interests:
+        def tell(_to: NodeId, data: bytes) -> None:
+            self.notices += 1
+            self.leader.on_notice(node_id, data)
+
+        return Interests(
+            self.effects[node_id], tell=tell, other_leader=lambda: leader, report_commit=self.reported.append
+        )
+
+    def listen(self, kinds: int, *, for_clients: bool = True) -> None:
+        self.effects[2].listen(self._listener, kinds, for_clients=for_clients)
+
+    def is_reported(self, kind: int) -> bool:
+        self.reported.clear()
+        self.effects[1].on_effects([KeyEffect(kind, "event", b"k", 0, 1 << 20)])
+        return self.reported == [2]
+
+    def tick(self) -> None:
+        self.leader.tick()
+        self.follower.tick()
+
+
+def test_only_effects_that_clients_wait_for_are_reported() -> None:
+    nodes = Nodes()
+    nodes.listen(LIST_EVENT, for_clients=False)
+    assert not nodes.is_reported(LIST_EVENT)
+    nodes.listen(LIST_EVENT)
+    assert nodes.is_reported(LIST_EVENT)
+    assert not nodes.is_reported(STRING_EVENT)
+
+
+def test_a_client_that_waits_again_and_again_causes_one_notice() -> None:
+    nodes = Nodes()
+    for kinds in (LIST_EVENT, 0) * 3:
+        nodes.listen(kinds)
+    assert nodes.notices == 1
+
+
+@pytest.mark.parametrize("kinds", [LIST_EVENT, 0])
+def test_an_interest_lasts_as_long_as_clients_wait(kinds: int) -> None:
+    nodes = Nodes()
+    nodes.listen(LIST_EVENT)
+    nodes.listen(kinds)
+    nodes.tick()
+    nodes.tick()
+    assert nodes.is_reported(LIST_EVENT) == bool(kinds)
+
+
+def test_a_notice_that_makes_no_sense_is_refused() -> None:
+    with pytest.raises(ValueError, match="1 bytes instead of 4"):
+        Nodes().leader.on_notice(2, b"x")

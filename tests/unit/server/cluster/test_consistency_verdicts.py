@@ -1,0 +1,114 @@
+"""What a node concludes from the digests that it gets, in any order and from faulty nodes."""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Any, cast
+
+import msgspec
+import pytest
+
+from respraft import version as build
+from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, Comparing, Told
+from tests.unit.replica.cluster import Cluster
+from tests.unit.server.cluster.test_replaced_state import Standin
+
+RIGHT = b"r" * 16
+WRONG = b"w" * 16
+
+
+def notice(index: int, digest: bytes, version: str = build.VERSION) -> bytes:
+    return msgspec.msgpack.encode(Told(version, index, digest))
+
+
+@pytest.fixture
+def comparing(tmp_path: Path) -> Iterator[Comparing]:
+    """Return that of node 1. Nodes 2 and 3 are connected."""
+
+    async def create() -> Comparing:
+        node = cast(Any, Standin(Cluster().nodes[1], tmp_path))
+        return Comparing(node, tell=lambda _peer, _notice: None, scan=Future)
+
+    comparing = asyncio.run(create())
+    for peer in (2, 3):
+        comparing.link_up(peer)
+    yield comparing
+    comparing.close()
+
+
+def test_a_digest_may_arrive_before_this_node_has_its_own(
+    comparing: Comparing, caplog: pytest.LogCaptureFixture
+) -> None:
+    comparing.on_notice(2, notice(7, WRONG))
+    comparing.on_notice(3, notice(7, RIGHT))
+    comparing._computed(7, RIGHT)
+    assert "the data of node 2 differs from that of the majority after entry 7" in caplog.text
+
+
+def test_false_indexes_of_a_node_do_not_hide_differences(
+    comparing: Comparing, caplog: pytest.LogCaptureFixture
+) -> None:
+    for ahead in range(10 * KEPT):
+        comparing.on_notice(2, notice((1 << 62) - ahead, WRONG))
+    comparing._computed(7, RIGHT)
+    comparing.on_notice(3, notice(7, RIGHT))
+    assert not caplog.records
+    comparing.on_notice(2, notice(7, WRONG))
+    assert "the data of node 2 differs" in caplog.text
+    assert sum(map(len, comparing._early.values())) <= KEPT
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"\x00", notice(7, bytes(17)), notice(1 << 63, RIGHT), notice(-1, RIGHT), notice(7, RIGHT, "0" * 1000)],
+)
+def test_a_digest_that_no_node_sends_is_refused(comparing: Comparing, data: bytes) -> None:
+    with pytest.raises(ValueError, match="Expected"):
+        comparing.on_notice(2, data)
+
+
+def test_a_comparison_that_one_node_leaves_out_is_no_alarm(
+    comparing: Comparing, caplog: pytest.LogCaptureFixture
+) -> None:
+    comparing._computed(7, RIGHT)
+    comparing.on_notice(2, notice(7, WRONG))
+    comparing._computed(8, RIGHT)  # Node 3 was still busy with an earlier state.
+    comparing.on_notice(2, notice(8, WRONG))
+    comparing.on_notice(3, notice(8, RIGHT))
+    for index in range(9, 9 + KEPT):
+        comparing._computed(index, RIGHT)
+    assert [record.levelno for record in caplog.records] == [logging.ERROR]
+    assert "the data of node 2 differs from that of the majority after entry 8" in caplog.text
+    assert not comparing.undecided
+
+
+def test_without_the_digest_of_a_stopped_node_there_may_be_no_majority(
+    comparing: Comparing, caplog: pytest.LogCaptureFixture
+) -> None:
+    comparing.link_down(3)
+    comparing._computed(7, RIGHT)
+    comparing.on_notice(2, notice(7, WRONG))
+    comparing._computed(8, RIGHT)
+    assert comparing.undecided
+    assert "no majority has the same" in caplog.text
+
+
+def test_differences_are_reported_if_a_node_never_compares(
+    comparing: Comparing, caplog: pytest.LogCaptureFixture
+) -> None:
+    for index in range(7, 7 + KEPT + 1):
+        assert not caplog.records
+        comparing._computed(index, RIGHT)
+        comparing.on_notice(2, notice(index, WRONG))
+    assert comparing.undecided
+    assert "no majority has the same" in caplog.text
+
+
+def test_a_node_whose_disk_fails_is_not_said_to_have_other_data(comparing, caplog):
+    comparing.on_notice(2, notice(7, UNREADABLE))
+    comparing.on_notice(3, notice(7, RIGHT))
+    comparing._computed(7, RIGHT)
+    [line] = caplog.messages
+    assert line.startswith("node 2 cannot read its data for the comparison after entry 7")

@@ -1,0 +1,165 @@
+"""The waiting requests of a client, and how they become groups."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from respraft.engine.command_stats import Meter
+from respraft.replica.command_group import CommandGroup
+from respraft.resp.requests import RequestLimits, RequestParser
+from respraft.server.commands.table import COMMANDS
+from respraft.server.connections.pipeline import (
+    GROUP_COMMANDS_START,
+    PARSE_STEPS_MAX,
+    PIECE_BYTES,
+    QUEUED_BYTES_MAX,
+    RequestQueue,
+)
+from tests.unit.server.commands.fakes import FakeClient
+
+SMALL = [b"SET", b"key", b"value"]
+LARGE = [b"SET", b"key", bytes(QUEUED_BYTES_MAX)]
+READ = [b"GET", b"key"]
+LOCAL = [b"CLIENT", b"ID"]
+
+CLIENT = FakeClient(1)
+
+GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
+"""A command as client libraries write it."""
+
+GROUP_COMMANDS_MAX = 1000
+
+
+def make_queue() -> RequestQueue:
+    limits = RequestLimits(
+        arguments_max=1 << 20, bulk_bytes_max=1 << 20, inline_bytes_max=1 << 16, header_bytes_max=1 << 16
+    )
+    return RequestQueue(COMMANDS, RequestParser(limits), GROUP_COMMANDS_MAX, Meter())
+
+
+@given(st.lists(st.sampled_from([SMALL, LARGE, READ, LOCAL]), min_size=1, max_size=80), st.integers(0, 100))
+def test_groups_contain_all_commands_in_order_and_all_bytes(
+    commands: list[list[bytes]], headers: int
+) -> None:
+    queue = make_queue()
+    sent = sum(len(word) for command in commands for word in command) + headers * len(commands)
+    queue.add(list(commands), sent)
+    passed: list[list[bytes]] = []
+    counted = start = 0
+    while start < len(commands):
+        group, _ = queue.next_group(CLIENT, start, alone=False)
+        if isinstance(group, CommandGroup):
+            assert group.count <= GROUP_COMMANDS_START
+            counted += group.request_bytes
+            together = list(group.writes)
+            for place, (writes_before, read) in enumerate(group.reads):
+                together.insert(writes_before + place, read)
+            passed += together
+        else:
+            passed.append(LOCAL)
+        start = len(passed)
+    local_bytes = queue.bytes
+    queue.drop(start)
+    assert passed == commands
+    assert counted + local_bytes == sent
+    assert queue.bytes == 0
+
+
+def test_a_group_alone_is_one_command() -> None:
+    queue = make_queue()
+    queue.add([SMALL, READ], 40)
+    group, _ = queue.next_group(CLIENT, 0, alone=True)
+    assert isinstance(group, CommandGroup)
+    assert (group.writes, group.reads) == ([SMALL], [])
+
+
+@pytest.mark.parametrize(
+    ("command", "writes", "reads"),
+    [(SMALL, [SMALL] * 10, []), (READ, [], [(0, READ)] * 10)],
+)
+def test_commands_that_are_alike_are_one_group(
+    command: list[bytes], writes: list[list[bytes]], reads: list[tuple[int, list[bytes]]]
+) -> None:
+    queue = make_queue()
+    queue.add([command] * 10 + [SMALL, READ], 1200)
+    group, count = queue.next_group(CLIENT, 0, alone=False)
+    assert isinstance(group, CommandGroup)
+    assert count == 12
+    queue.add([command] * 10, 1000)
+    group, count = queue.next_group(CLIENT, 12, alone=False)
+    assert isinstance(group, CommandGroup)
+    assert (group.writes, group.reads, group.request_bytes, count) == (writes, reads, 1000, 10)
+
+
+def test_the_subcommands_of_a_pipeline_are_checked_one_by_one() -> None:
+    queue = make_queue()
+    queue.add([b"MEMORY USAGE a".split()] * 9 + [b"MEMORY NOSUCH a".split()], 1000)
+    assert queue.next_group(CLIENT, 0, alone=False)[1] == 9
+
+
+@pytest.mark.parametrize("line", ["BLPOP a 0", "EVALSHA a 0", "CLIENT ID", "NOSUCH a", "GET a b", "MULTI"])
+def test_what_needs_a_look_of_its_own_is_not_taken_with_others(line: str) -> None:
+    queue = make_queue()
+    queue.add([line.encode().split()] * 10, 1000)
+    assert queue.next_group(CLIENT, 0, alone=False)[1] == (10 if "EVALSHA" in line else 1)
+
+
+def test_commands_that_are_put_back_come_first() -> None:
+    queue = make_queue()
+    queue.add([READ, SMALL], 40)
+    queue.drop(1)
+    queue.put_back([READ])
+    assert queue.commands == [READ, SMALL]
+
+
+def test_small_inputs_are_parsed_at_once_and_large_ones_when_needed() -> None:
+    queue = make_queue()
+    queue.receive(GET * 10)
+    assert (len(queue.commands), queue.input_bytes) == (10, 0)
+    queue.receive(GET * 100_000)
+    assert (len(queue.commands), queue.input_bytes) == (10, 100_000 * len(GET))
+    queue.fill()
+    assert GROUP_COMMANDS_MAX <= len(queue.commands) < 2 * GROUP_COMMANDS_MAX
+    assert queue.full
+
+
+def test_commands_stay_in_order_however_the_bytes_are_split() -> None:
+    queue = make_queue()
+    sent = [b"%d" % number * (number % 50) for number in range(20_000)]
+    data = b"".join(b"*2\r\n$4\r\nECHO\r\n$%d\r\n%b\r\n" % (len(word), word) for word in sent)
+    for start in range(0, len(data), 250_000):
+        queue.receive(data[start : start + 250_000])
+    received = []
+    while not queue.empty:
+        queue.fill()
+        received += [command[1] for command in queue.commands]
+        queue.drop(len(queue.commands))
+    assert received == sent
+    assert queue.memory_bytes == 0
+
+
+def test_input_without_commands_is_parsed_in_limited_steps() -> None:
+    queue = make_queue()
+    queue.receive(b" \n" * 100_000)
+    steps = []
+    while not queue.empty:
+        steps.append(queue.fill())
+    assert sum(steps) >= 100_000
+    assert max(steps) <= PARSE_STEPS_MAX + PIECE_BYTES
+
+
+def test_empty_commands_cost_next_to_nothing() -> None:
+    for nothing in (b"*0\r\n", b"*-1\r\n", b"\r\n", b"\n"):
+        queue = make_queue()
+        queue.receive(nothing * 100_000)
+        steps = 0
+        while not queue.empty:
+            steps += queue.fill()
+        assert steps < 100_000 // 3
+
+
+def test_large_values_fill_a_group_too() -> None:
+    queue = make_queue()
+    queue.receive(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$100000\r\n%b\r\n" % bytes(100_000) * 20)
+    queue.fill()
+    assert len(queue.commands) == 20
