@@ -84,8 +84,6 @@ class Usage:
 
 
 class Meter:
-    """See the module's docstring."""
-
     def __init__(self, clock_s: Callable[[], float] = lambda: 0.0) -> None:
         """Begin without calls.
 

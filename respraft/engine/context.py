@@ -55,8 +55,6 @@ _Value = TypeVar("_Value", bound=Value)
 
 
 class Context:
-    """See the module's docstring."""
-
     __slots__ = (
         "_keyspace",
         "_own_draws",

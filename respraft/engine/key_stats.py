@@ -27,8 +27,6 @@ class Extent(NamedTuple):
 
 
 class LargeCollections:
-    """See the module's docstring."""
-
     def __init__(self) -> None:
         """Note nothing until there are limits."""
         self.elements_max = NO_LIMIT

@@ -12,8 +12,6 @@ from respraft.replica.columns import Columns
 
 
 class Finder:
-    """See the module's docstring."""
-
     def __init__(
         self, lookup: Callable[[bytes], Definition | None], texts: Texts, transaction: Definition
     ) -> None:

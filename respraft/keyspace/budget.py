@@ -37,7 +37,7 @@ class OverBudget(Exception):
 
 
 class Budget:
-    """See the module's docstring. Outside of a command there is no limit."""
+    """Outside of a command there is no limit."""
 
     __slots__ = ("_bytes_max", "_pinned", "_written", "held", "passed", "pinned_bytes", "stored", "touched")
 

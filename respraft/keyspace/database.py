@@ -128,8 +128,6 @@ class _Cleared:
 
 
 class Database:
-    """See the module's docstring."""
-
     __slots__ = (
         "_journal",
         "_next_number",

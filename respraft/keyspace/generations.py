@@ -20,8 +20,6 @@ _two_numbers: Final = struct.Struct(">QQ")
 
 
 class Generations:
-    """See the module's docstring."""
-
     def __init__(self, data: Database, bytes_max: int) -> None:
         """Take the database in which the rows lie.
 

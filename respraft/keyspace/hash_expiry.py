@@ -29,8 +29,6 @@ _long: Final = struct.Struct(">Q").pack
 
 
 class FieldDeadlines:
-    """See the module's docstring."""
-
     __slots__ = ("_ranks", "_rows", "count", "first", "last")
 
     def __init__(self, rows: Rows, head: bytes = b"") -> None:

@@ -55,8 +55,6 @@ _long: Final = struct.Struct(">Q").pack
 
 
 class Hash:
-    """See the module's docstring."""
-
     TYPE: ClassVar[int] = HASH
 
     __slots__ = (

@@ -81,7 +81,7 @@ class Expired(NamedTuple):
 
 
 class Keyspace:
-    """See the module's docstring. One thread owns it."""
+    """One thread owns it."""
 
     def __init__(
         self,

@@ -46,8 +46,6 @@ _number: Final = struct.Struct(">Q").pack
 
 
 class List:
-    """See the module's docstring."""
-
     TYPE: ClassVar[int] = LIST
 
     __slots__ = ("_bytes", "_counts", "_database", "_next", "_rows", "_size", "collection", "record", "value")

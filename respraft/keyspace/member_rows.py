@@ -34,7 +34,7 @@ _head: Final = struct.Struct(">QQ")
 
 
 class Elements:
-    """See the module's docstring. The names that come in and go out have no place in front."""
+    """The names that come in and go out have no place in front."""
 
     __slots__ = ("_ranks", "_rows", "count", "size")
 

@@ -22,7 +22,7 @@ _SEQUENCE_BYTES: Final = 8
 
 
 class Executed:
-    """See the module's docstring. A request is known by its client and its sequence: 1, 2, 3 and so on."""
+    """A request is known by its client and its sequence: 1, 2, 3 and so on."""
 
     def __init__(self, data: Database, generation_bytes_max: int = GENERATION_BYTES_MAX) -> None:
         """Take the database in which all of this lies. All nodes must have the same limit."""

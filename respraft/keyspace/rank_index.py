@@ -41,8 +41,6 @@ sequence may move it."""
 
 
 class Counts:
-    """See the module's docstring."""
-
     __slots__ = ("_prefix", "_rows")
 
     def __init__(self, rows: Rows, prefix: bytes) -> None:

@@ -29,9 +29,7 @@ PART_ROWS_MIN: Final = 32
 
 
 class Ranks:
-    """See the module's docstring.
-
-    Whoever changes the map calls `add` or `add_many` behind each `put` of a new row, and `discard` behind
+    """Whoever changes the map calls `add` or `add_many` behind each `put` of a new row, and `discard` behind
     each `delete`.
     """
 

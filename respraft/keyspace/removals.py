@@ -34,7 +34,7 @@ class _Raised:
 
 
 class Removals:
-    """See the module's docstring. Databases have the numbers of store keys here."""
+    """Databases have the numbers of store keys here."""
 
     __slots__ = ("_journal", "_revisions", "active")
 

@@ -115,7 +115,7 @@ class Tally:
 
 
 class Rows:
-    """See the module's docstring. Keys are those of the store without the map's prefix."""
+    """Keys are those of the store without the map's prefix."""
 
     __slots__ = (
         "_below",

@@ -29,8 +29,6 @@ _LOADED_ROWS: Final = 1 << 63
 
 
 class Scripts:
-    """See the module's docstring."""
-
     def __init__(
         self,
         data: Database,

@@ -37,8 +37,6 @@ _HASHTABLE: Final = 1
 
 
 class Set:
-    """See the module's docstring."""
-
     TYPE: ClassVar[int] = SET
 
     __slots__ = ("_database", "_elements", "_flags", "_packed", "collection", "record")

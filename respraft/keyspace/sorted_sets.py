@@ -56,8 +56,6 @@ _head: Final = struct.Struct(">cQQ")
 
 
 class SortedSet:
-    """See the module's docstring."""
-
     TYPE: ClassVar[int] = SORTED_SET
 
     __slots__ = (

@@ -38,8 +38,6 @@ _head: Final = struct.Struct(">QQ16s16s16s16sII")
 
 
 class Stream:
-    """See the module's docstring."""
-
     TYPE: ClassVar[int] = STREAM
 
     __slots__ = (

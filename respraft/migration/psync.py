@@ -28,8 +28,6 @@ _LINE_BYTES_MAX: Final = 1000
 
 
 class Replica:
-    """See the module's docstring."""
-
     def __init__(self, server: Server, directory: Path) -> None:
         """Connect and ask for the data.
 

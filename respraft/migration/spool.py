@@ -12,8 +12,6 @@ FILE_BYTES: Final = 64 << 20
 
 
 class Spool:
-    """See the module's docstring."""
-
     def __init__(self, directory: Path, name: str) -> None:
         """Begin without bytes. Files get this name and a number."""
         self._path = directory / name

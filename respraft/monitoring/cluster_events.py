@@ -37,8 +37,6 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=
 
 
 class ClusterEvents(NoticeReceiver):
-    """See the module's docstring."""
-
     def __init__(self, own: EventLog, tell: Callable[[NodeId, bytes], None]) -> None:
         """Begin without events of other nodes.
 

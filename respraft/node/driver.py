@@ -72,7 +72,7 @@ class Timings:
 
 
 class Driver:
-    """Runs one replica; see the module's docstring."""
+    """Runs one replica."""
 
     def __init__(
         self,

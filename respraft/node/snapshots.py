@@ -129,7 +129,7 @@ class _Snapshot:
 
 
 class StateThread(States, SnapshotOwner):
-    """See the module's docstring. Create it on the event loop."""
+    """Create it on the event loop."""
 
     def __init__(
         self,

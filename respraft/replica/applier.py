@@ -50,7 +50,7 @@ _APPLIED: Final = struct.Struct("<QQQ")  # Index, term, log time in ms.
 
 
 class Applier:
-    """See the module's docstring. This object has the sessions and the configuration of the applied state."""
+    """This object has the sessions and the configuration of the applied state."""
 
     def __init__(
         self,

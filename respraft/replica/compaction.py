@@ -32,7 +32,7 @@ thousands of marks."""
 
 
 class Compaction:
-    """See the module's docstring. `Snapshots` carries out what this class decides."""
+    """`Snapshots` carries out what this class decides."""
 
     def __init__(self, config: RaftConfig, applied_index: Index) -> None:
         """Begin with a state on disk that contains the entries up to `applied_index`."""

@@ -20,7 +20,7 @@ _log: Final = logging.getLogger("respraft.replica")
 
 
 class Forwarding:
-    """See the module's docstring. A node needs this as an origin and as the leader."""
+    """A node needs this as an origin and as the leader."""
 
     def __init__(
         self,

@@ -25,8 +25,6 @@ _log: Final = logging.getLogger("respraft.replica")
 
 
 class Leading:
-    """See the module's docstring."""
-
     def __init__(
         self,
         *,

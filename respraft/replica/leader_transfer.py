@@ -31,8 +31,6 @@ class _PassedOn:
 
 
 class Handover:
-    """See the module's docstring."""
-
     def __init__(self, raft: RaftConfig) -> None:
         """Begin without a handover. The election timeout in `raft` limits how long one takes."""
         self.begun_total = 0

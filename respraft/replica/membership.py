@@ -66,8 +66,6 @@ Send = Callable[[NodeId, AdminRequest | AdminResponse], None]
 
 
 class Membership:
-    """See the module's docstring."""
-
     def __init__(self, *, identity: Identity, config: Config, core: RaftNode, send: Send) -> None:
         """Begin in the state that the log and the configuration file describe.
 

@@ -46,8 +46,6 @@ Deliver = Callable[[int, list[bytes]], None]
 
 
 class Origin:
-    """See the module's docstring."""
-
     def __init__(
         self, node_id: NodeId, nonce: int, *, client: ClientConfig, raft: RaftConfig, deliver: Deliver
     ) -> None:

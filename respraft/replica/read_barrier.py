@@ -30,8 +30,6 @@ from respraft.replica.group_commit import Gathering
 
 
 class ReadBarrier:
-    """See the module's docstring."""
-
     def __init__(self, *, client: ClientConfig, raft: RaftConfig) -> None:
         """Begin without reads.
 

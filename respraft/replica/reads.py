@@ -25,8 +25,6 @@ from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
 
 
 class Reading:
-    """See the module's docstring."""
-
     def __init__(
         self,
         *,

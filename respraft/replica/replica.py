@@ -70,7 +70,7 @@ LOADING_ENTRIES: Final = 5_000
 
 
 class Replica:
-    """See the module's docstring. All methods are called on one thread."""
+    """All methods are called on one thread."""
 
     def __init__(self, *, identity: Identity, config: Config, core: RaftNode, machine: Machine) -> None:
         """Connect a core and a machine of the same data directory.

@@ -27,7 +27,7 @@ _log: Final = logging.getLogger("respraft.replica")
 
 
 class Snapshots:
-    """See the module's docstring. The driver calls `want_flush`, `flushed`, `begun` and `ended`."""
+    """The driver calls `want_flush`, `flushed`, `begun` and `ended`."""
 
     def __init__(
         self,

@@ -36,7 +36,7 @@ look into it."""
 
 
 class Machine(Protocol):
-    """See the module's docstring. All methods are called on one thread."""
+    """All methods are called on one thread."""
 
     @property
     def databases(self) -> int:

@@ -30,8 +30,6 @@ TAKEN_S: Final = 2.0
 
 
 class Crowd:
-    """See the module's docstring."""
-
     def __init__(self, world: World, seed: int) -> None:
         """The clients begin with `start`."""
         self._world = world

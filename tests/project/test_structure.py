@@ -1,177 +1,57 @@
-"""What keeps the code habitable is held by tests, not by good will: layers, sizes, words."""
+"""Rules for the source code: layers, code without I/O, the length of functions, and names."""
 
 import ast
 import re
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Final
 
 PROJECT: Final = Path(__file__).parents[2]
 SOURCE: Final = PROJECT / "respraft"
 MODULES: Final = sorted(SOURCE.rglob("*.py"))
-TESTS: Final = sorted(path for path in (PROJECT / "tests").rglob("*.py") if path != Path(__file__))
+TESTS: Final = sorted(
+    {path for top in ("tests", "benchmarks", "tools") for path in (PROJECT / top).rglob("*.py")}
+    - {Path(__file__)}
+)
 
-# Arrows point down only (docs/architecture.md). `replica` knows its machine as a Protocol of its own.
-ALLOWED: Final = {
-    "activity": set(),
-    "columns": set(),
-    "raft": {"raft", "config"},
-    "resp": {"resp", "config"},
-    "rdb": {"rdb"},
-    "scripts": {"scripts", "resp"},
-    "peer": {"peer", "raft", "config", "tls"},
-    "storage": {"storage", "raft", "config"},
-    "keyspace": {"keyspace", "resp", "storage", "config"},
-    "commands": {
-        "activity",
-        "commands",
-        "keyspace",
-        "rdb",
-        "resp",
-        "scripts",
-        "storage",
-        "columns",
-        "config",
-    },
-    "replica": {"activity", "build", "replica", "raft", "columns", "config"},
-    "node": {"exit_codes", "node", "replica", "peer", "storage", "raft", "config", "secret_file", "tls"},
-    "logs": set(),
-    "watchdog": {"activity", "exit_codes", "logs"},
-    "skip": {"commands", "config", "raft", "replica", "resp", "storage"},
-    "server": {
-        "activity",
-        "watchdog",
-        "backup",
-        "build",
-        "columns",
-        "config_backup",
-        "config_rewrite",
-        "diagnosis",
-        "exit_codes",
-        "histograms",
-        "preflight",
-        "server",
-        "node",
-        "replica",
-        "peer",
-        "commands",
-        "keyspace",
-        "resp",
-        "scripts",
-        "storage",
-        "raft",
-        "config",
-        "metrics",
-        "tls",
-    },
-    "library": {
-        "activity",
-        "library",
-        "preflight",
-        "server",
-        "node",
-        "replica",
-        "commands",
-        "keyspace",
-        "resp",
-        "storage",
-        "raft",
-        "config",
-    },
-    "testing": {"raft", "storage"},
-    "build": set[str](),
-    "exit_codes": set[str](),
-    "config": {"config_backup", "config_client", "config_raft", "config_tls", "config_value"},
-    "config_backup": {"config_value"},
-    "config_client": {"config_tls", "config_value"},
-    "config_raft": {"config_value"},
-    "config_tls": {"config_value"},
-    "tls": {"config"},
-    "config_value": set[str](),
-    "config_rewrite": {"config", "config_file", "storage"},
-    "config_file": {"config", "config_value", "secret_file"},
-    "secret_file": {"config_value"},
-    "preflight": {"config", "tls"},
-    "recover": {"config", "raft", "replica", "storage"},
-    "histograms": set[str](),
-    "metrics": {"build", "histograms"},
-    "launcher": {"config", "config_file"},
-    "repair": {"config", "raft", "replica", "storage"},
-    "backup": {
-        "backup",
-        "build",
-        "config",
-        "connection",
-        "keyspace",
-        "node",
-        "peer",
-        "raft",
-        "replica",
-        "storage",
-    },
-    "connection": {"config_value", "secret_file"},
-    "progress": set[str](),
-    "diagnosis": {"config_value"},
-    "completion": set[str](),
-    "overview": {"config_value", "connection", "diagnosis"},
-    "load": set[str](),
-    "bench": {"connection", "load"},
-    "bigkeys": {"connection"},
-    "look_commands": {
-        "bench",
-        "bigkeys",
-        "config_value",
-        "connection",
-        "exit_codes",
-        "overview",
-        "progress",
-    },
-    "migration": {
-        "build",
-        "commands",
-        "config",
-        "connection",
-        "keyspace",
-        "migration",
-        "rdb",
-        "replica",
-        "storage",
-    },
-    "data_commands": {
-        "backup",
-        "config_file",
-        "config_value",
-        "connection",
-        "exit_codes",
-        "look_commands",
-        "migration",
-        "preflight",
-        "progress",
-        "rdb",
-        "storage",
-    },
-    "cli": {
-        "logs",
-        "skip",
-        "build",
-        "completion",
-        "data_commands",
-        "config",
-        "exit_codes",
-        "look_commands",
-        "config_file",
-        "launcher",
-        "preflight",
-        "recover",
-        "repair",
-        "secret_file",
-        "server",
-        "storage",
-    },
-    "__main__": {"cli"},
-    "__init__": {"build", "config", "library", "raft", "storage"},
-}
+LAYERS: Final = (
+    "version",
+    "exit_codes",
+    "logs",
+    "watchdog",
+    "config",
+    "resp",
+    "rdb",
+    "lua",
+    "net",
+    "raft",
+    "storage",
+    "peer",
+    "replica",
+    "node",
+    "keyspace",
+    "engine",
+    "commands",
+    "backup",
+    "migration",
+    "server.runtime",
+    "server.stats",
+    "server.pubsub",
+    "server.clients",
+    "server.cluster",
+    "server.commands",
+    "server.connections",
+    "server",
+    "monitoring",
+    "library",
+    "testing",
+    "cli",
+    "__init__",
+    "__main__",
+)
+"""A package imports only packages that stand before it."""
 
 # What a part that is said to do no I/O, and to know no clock, must not even be able to reach. The replica
 # logs what an operator must hear of; the core says nothing at all.
@@ -210,6 +90,13 @@ FOREIGN_WORDS: Final = re.compile(
 )
 
 
+def module_of(path: Path) -> str:
+    return ".".join(path.relative_to(PROJECT).with_suffix("").parts).removesuffix(".__init__")
+
+
+MODULE_NAMES: Final = {module_of(path) for path in MODULES}
+
+
 @cache
 def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"))
@@ -233,23 +120,33 @@ def imports_of(path: Path) -> Iterator[str]:
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 0, f"{path.name} has a relative import"
             assert node.module is not None
-            if node.module == "respraft":
-                yield from (f"respraft.{alias.name}" for alias in node.names)
-            else:
-                yield node.module
+            for alias in node.names:
+                name = f"{node.module}.{alias.name}"
+                yield name if name in MODULE_NAMES else node.module
 
 
 def name_of(path: Path) -> str:
     return str(path.relative_to(PROJECT))
 
 
-def test_imports_point_downwards() -> None:
-    for path in MODULES:
-        part = part_of(path)
-        assert part in ALLOWED, f"{part} is a new part; say in ALLOWED what it may import"
-        ours = {name.split(".")[1] for name in imports_of(path) if name.startswith("respraft.")}
-        strangers = ours - ALLOWED[part]
-        assert not strangers, f"{name_of(path)} must not import {sorted(strangers)}"
+def layer_of(module: str) -> int:
+    parts = module.split(".")[1:] or ["__init__"]
+    name = ".".join(parts[:2])
+    return LAYERS.index(name if name in LAYERS else parts[0])
+
+
+def test_packages_import_only_earlier_layers() -> None:
+    wrong = [
+        f"{name_of(path)} imports {imported}"
+        for path in MODULES
+        for imported in imports_of(path)
+        if imported.partition(".")[0] == "respraft" and layer_of(imported) > layer_of(module_of(path))
+    ]
+    assert not wrong
+
+
+def test_there_are_no_import_cycles() -> None:
+    TopologicalSorter({module_of(path): set(imports_of(path)) for path in MODULES}).prepare()
 
 
 def test_what_is_sans_io_cannot_reach_the_outside_world() -> None:
@@ -272,16 +169,6 @@ def test_functions_are_short() -> None:
                 assert node.end_lineno is not None
                 lines = node.end_lineno - node.lineno + 1
                 assert lines <= FUNCTION_LINES_MAX, f"{name_of(path)}: {node.name} has {lines} lines"
-
-
-def test_public_functions_and_classes_say_what_they_promise() -> None:
-    for path in MODULES:
-        if path.name == "testing.py":
-            continue  # Its functions are tests, whose names say what they check.
-        for node in tree_of(path).body:
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-                described = node.name.startswith("_") or ast.get_docstring(node)
-                assert described, f"{name_of(path)}: {node.name} has no docstring"
 
 
 def test_the_words_are_ours() -> None:

@@ -13,8 +13,6 @@ EVERY_EFFECT: Final = ALL_EFFECTS | NEW_EVENT
 
 @dataclass(frozen=True, slots=True)
 class Habits:
-    """See the module's docstring."""
-
     sizes: sizes.Sizes
     read_bytes_max: int
     gathered: int  # See `Faults`.

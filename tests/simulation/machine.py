@@ -26,7 +26,7 @@ class Batch(NamedTuple):
 
 
 class WatchedMachine(KeyspaceMachine):
-    """See the module's docstring. An internal error in a command is a failure, also in a local read."""
+    """An internal error in a command is a failure, also in a local read."""
 
     watch_entry: Callable[[Index, int, Batch | None], None] = staticmethod(lambda *_: None)
     """Gets index, log time and writes of each applied entry."""

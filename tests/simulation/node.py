@@ -182,7 +182,7 @@ class WatchedReplica(Replica):
 
 
 class SimulatedNode:
-    """A simulated node. See the module's docstring."""
+    """A simulated node."""
 
     log: DiskLog
     core: WatchedCore

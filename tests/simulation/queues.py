@@ -173,8 +173,6 @@ class Call:
 
 
 class Queues:
-    """See the module's docstring."""
-
     def __init__(self) -> None:
         self.states: list[State] = [{}]
         self._steps: list[_Step] = []

@@ -43,8 +43,6 @@ class _Store(MemoryStateStore):
 
 
 class Reference:
-    """See the module's docstring."""
-
     def __init__(self, seed: int, switch: sizes.Switch, *, probes: bool) -> None:
         """Begin with an empty state. `probes`: the run has values of all types, so reads are compared."""
         self._rng = random.Random(f"reference {seed}")

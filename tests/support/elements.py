@@ -41,7 +41,7 @@ _COLLECTIONS: Final = {
 
 
 class Elements:
-    """See the module's docstring. Several threads may use it."""
+    """Several threads may use it."""
 
     def __init__(self) -> None:
         self.is_used = False

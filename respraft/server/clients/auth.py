@@ -103,8 +103,6 @@ class LogEntry:
 
 
 class Accounts(EffectReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         table: CommandTable,

@@ -41,8 +41,6 @@ class Pausable(Protocol):
 
 
 class Pause:
-    """See the module's docstring."""
-
     def __init__(self, loop: Timers, changed: Callable[[], None]) -> None:
         """Begin without a pause.
 

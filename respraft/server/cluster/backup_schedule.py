@@ -46,8 +46,6 @@ class _Stopped(Exception):
 
 
 class Backups:
-    """See the module's docstring."""
-
     def __init__(
         self,
         config: BackupConfig,

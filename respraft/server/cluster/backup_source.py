@@ -44,7 +44,7 @@ class Snapshots(Protocol):
 
 
 class Downloads:
-    """See the module's docstring. Create it on the event loop."""
+    """Create it on the event loop."""
 
     def __init__(self, snapshots: Snapshots) -> None:
         """Begin without snapshots."""

@@ -23,8 +23,6 @@ _KINDS: Final = struct.Struct("<I")
 
 
 class Interests(EffectReceiver, NoticeReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         effects: EffectQueue,

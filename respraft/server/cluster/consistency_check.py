@@ -56,7 +56,7 @@ UNREADABLE: Final = b"unreadable"
 
 
 class Digests:
-    """One thread, and one state at a time. See the module's docstring."""
+    """One thread, and one state at a time."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, computed: Callable[[Index, bytes], None], pause: int = PAUSE
@@ -198,8 +198,6 @@ def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeI
 
 
 class Comparing(NoticeReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         node: ConsensusNode[Any],

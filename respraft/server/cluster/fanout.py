@@ -55,8 +55,6 @@ class _Question:
 
 
 class Everywhere(NoticeReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         loop: Loop,

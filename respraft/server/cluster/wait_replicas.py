@@ -47,8 +47,6 @@ class _Wait:
 
 
 class Copies(NoticeReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         loop: Loop,

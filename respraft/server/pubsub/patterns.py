@@ -67,8 +67,6 @@ class Stars:
 
 
 class Patterns:
-    """See the module's docstring."""
-
     def __init__(self, share: int = 1) -> None:
         """Begin without patterns. The limits are `share` times as high as usual."""
         self.steps = 0

@@ -117,8 +117,6 @@ class Names:
 
 
 class Subscriptions(EffectReceiver):
-    """See the module's docstring."""
-
     def __init__(
         self,
         effects: EffectQueue,

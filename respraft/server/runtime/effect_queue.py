@@ -32,7 +32,7 @@ _log: Final = logging.getLogger("respraft.effects")
 
 
 class EffectQueue:
-    """See the module's docstring. Implements `EffectReceiver`."""
+    """Implements `EffectReceiver`."""
 
     def __init__(
         self,

@@ -26,8 +26,6 @@ class Subscriber(Protocol):
 
 
 class SlowReaders:
-    """See the module's docstring."""
-
     def __init__(
         self, config: Callable[[], ClientConfig], *, time_s: Callable[[], float], warn: Callable[[str], None]
     ) -> None:

@@ -30,8 +30,6 @@ _log: Final = logging.getLogger("respraft.storage")
 
 
 class DiskWatch:
-    """See the module's docstring."""
-
     def __init__(
         self,
         path: Path,

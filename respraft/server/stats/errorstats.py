@@ -17,8 +17,6 @@ CODE_CHARACTERS_MAX: Final = 128
 
 
 class ErrorCounts:
-    """See the module's docstring."""
-
     def __init__(self) -> None:
         """Begin without errors."""
         self.total = 0
