@@ -17,7 +17,7 @@ from respraft.backup.archive import Backup, BadBackup
 from respraft.backup.restore import open_state, unpack
 from respraft.keyspace.record import (
     DATABASES,
-    HAS_DEADLINE,
+    HAS_TTL,
     META,
     RECORDS,
     count_key,
@@ -83,7 +83,7 @@ def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:
         if key[:1] == RECORDS:
             decode_record(value)
             counts[key[1]][0] += 1
-            counts[key[1]][1] += value[0] & HAS_DEADLINE != 0
+            counts[key[1]][1] += value[0] & HAS_TTL != 0
         if rows % ROWS_AT_ONCE == 0:
             read(ROWS_AT_ONCE)
     for number, found in counts.items():

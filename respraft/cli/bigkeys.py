@@ -36,7 +36,7 @@ LENGTHS: Final = {
 }
 """The command that returns the number of elements. For a string, these are its bytes."""
 
-NO_DEADLINE: Final = -1
+NO_EXPIRE_TIME: Final = -1
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -55,15 +55,15 @@ class Type:
 
     keys: int = 0
     size_bytes: int = 0
-    without_deadline: int = 0
+    without_ttl: int = 0
     by_bytes: list[tuple[int, Key]] = field(default_factory=list)
     by_elements: list[tuple[int, Key]] = field(default_factory=list)
 
-    def add(self, key: Key, *, has_deadline: bool) -> None:
+    def add(self, key: Key, *, has_ttl: bool) -> None:
         """Count a key."""
         self.keys += 1
         self.size_bytes += key.size_bytes
-        self.without_deadline += not has_deadline
+        self.without_ttl += not has_ttl
         for heap, weight in ((self.by_bytes, key.size_bytes), (self.by_elements, key.elements)):
             if len(heap) < LARGEST:
                 heapq.heappush(heap, (weight, key))
@@ -119,7 +119,7 @@ class Survey:
         for name, kind in known:
             elements, size, left_ms = next(answers), next(answers), next(answers)
             key = Key(_number(size), _number(elements), name, database)
-            self.types[kind.decode()].add(key, has_deadline=left_ms != NO_DEADLINE)
+            self.types[kind.decode()].add(key, has_ttl=left_ms != NO_EXPIRE_TIME)
 
     def _ask(self, commands: Sequence[Sequence[str | bytes]]) -> list[Any]:
         """Send commands at once, and return the replies."""
@@ -149,9 +149,7 @@ def tables(survey: Survey) -> Group:
         largest.add_column(column, justify="right")
     for name, found in sorted(survey.types.items(), key=lambda each: -each[1].size_bytes):
         share = f"{found.keys / survey.seen:.1%}"
-        types.add_row(
-            name, f"{found.keys:,}", share, decimal(found.size_bytes), f"{found.without_deadline:,}"
-        )
+        types.add_row(name, f"{found.keys:,}", share, decimal(found.size_bytes), f"{found.without_ttl:,}")
         for key in found.largest():
             elements = "" if name == "string" else f"{key.elements:,}"
             largest.add_row(

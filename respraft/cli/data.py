@@ -234,8 +234,8 @@ def _export(arguments: argparse.Namespace) -> None:
         with contextlib.closing(state), counted("Writing keys", None) as advance:
             exported = export(state, RdbWriter(file), advance)
     print(f"Wrote {exported.keys} keys to {arguments.file}.")
-    if exported.hashes_with_deadlines:
-        count = exported.hashes_with_deadlines
+    if exported.hashes_with_ttls:
+        count = exported.hashes_with_ttls
         print(f"The fields of {count} hashes no longer expire: Redis 7.0 cannot do that.")
 
 

@@ -34,7 +34,7 @@ from respraft.node.node import ConsensusNode
 from respraft.node.preflight import not_usable
 from respraft.server.cluster import join
 from respraft.server.cluster.after_restore import regroup
-from respraft.server.cluster.backup_schedule import Backups
+from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime import supervision
 from respraft.server.server import Server
@@ -167,7 +167,7 @@ async def _start(
     reporting = asyncio.create_task(page.run())
     undo.callback(reporting.cancel)
     if config.backup.directory:
-        backups = Backups(
+        backups = BackupSchedule(
             config.backup,
             snapshots=node.states,
             bytes_per_second=config.peer.snapshot_bytes_per_second,

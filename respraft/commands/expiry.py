@@ -11,7 +11,7 @@ from respraft.engine.context import Context
 from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
-from respraft.keyspace.record import NO_DEADLINE
+from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 
 NO_KEY: Final = -2
@@ -39,19 +39,19 @@ TIME_UNITS: Final = {
 """By the options of SET and GETEX."""
 
 
-def deadline_of_option(now_ms: int, amount: bytes, unit: TimeUnit, command: str) -> int:
+def expiry_of_option(now_ms: int, amount: bytes, unit: TimeUnit, command: str) -> int:
     """Return the deadline that an option such as EX 10 means. The error text names the command.
 
     Raises:
         ReplyError: `amount` is no integer or not positive, or the deadline needs more than 64 bits.
     """
     given = parse_int64(amount)
-    deadline = given * unit.scale
+    expire_at = given * unit.scale
     if unit.relative:
-        deadline += now_ms
-    if given <= 0 or deadline > INT64_MAX:
+        expire_at += now_ms
+    if given <= 0 or expire_at > INT64_MAX:
         raise invalid_expire_time(command)
-    return deadline
+    return expire_at
 
 
 @command("EXPIRE", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
@@ -81,26 +81,26 @@ def pexpireat(ctx: Context, args: list[bytes]) -> int:
 @command("PERSIST", arity=2, flags=WRITE | FAST, keys=FIRST, work=1)
 def persist(ctx: Context, args: list[bytes]) -> int:
     """Remove the deadline of a key; return 1 if there was one."""
-    return int(remove_deadline(ctx, args[1]))
+    return int(remove_ttl(ctx, args[1]))
 
 
-def remove_deadline(ctx: Context, key: bytes) -> bool:
+def remove_ttl(ctx: Context, key: bytes) -> bool:
     """Let a key never expire; return whether it had a deadline."""
     record = ctx.find(key)
-    if record is None or record.deadline == NO_DEADLINE:
+    if record is None or record.expire_at == NO_EXPIRE_TIME:
         return False
-    ctx.set_deadline(key, NO_DEADLINE)
+    ctx.set_expiry(key, NO_EXPIRE_TIME)
     ctx.notify(GENERIC_EVENT, "persist", key)
     return True
 
 
-def expire_at(ctx: Context, key: bytes, deadline: int) -> None:
+def expire_key(ctx: Context, key: bytes, expire_at: int) -> None:
     """Give a key a deadline. If the deadline has passed, delete the key."""
-    if deadline <= ctx.now_ms:  # It may be 0, which would mean NO_DEADLINE, or negative.
+    if expire_at <= ctx.now_ms:  # It may be 0, which would mean NO_EXPIRE_TIME, or negative.
         ctx.delete(key)
         ctx.notify(GENERIC_EVENT, "del", key)
     else:
-        ctx.set_deadline(key, deadline)
+        ctx.set_expiry(key, expire_at)
         ctx.notify(GENERIC_EVENT, "expire", key)
 
 
@@ -113,8 +113,8 @@ def ttl(ctx: Context, args: list[bytes]) -> int:
 @command("PTTL", arity=2, flags=READONLY | FAST, keys=FIRST)
 def pttl(ctx: Context, args: list[bytes]) -> int:
     """Return the time until a key expires, in milliseconds."""
-    deadline = pexpiretime(ctx, args)
-    return deadline if deadline < 0 else deadline - ctx.now_ms
+    expire_at = pexpiretime(ctx, args)
+    return expire_at if expire_at < 0 else expire_at - ctx.now_ms
 
 
 @command("EXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
@@ -129,24 +129,24 @@ def pexpiretime(ctx: Context, args: list[bytes]) -> int:
     record = ctx.find(args[1])
     if record is None:
         return NO_KEY
-    return record.deadline or NO_EXPIRY
+    return record.expire_at or NO_EXPIRY
 
 
 def _expire(ctx: Context, args: list[bytes], unit: TimeUnit, command: str) -> int:
     """Give a key a deadline if the conditions allow it; return 1 if so."""
     conditions = parse_conditions(args[3:])
-    deadline = parse_int64(args[2]) * unit.scale
-    if not INT64_MIN <= deadline <= INT64_MAX:
+    expire_at = parse_int64(args[2]) * unit.scale
+    if not INT64_MIN <= expire_at <= INT64_MAX:
         raise invalid_expire_time(command)
     if unit.relative:
-        deadline += ctx.now_ms
-        if deadline > INT64_MAX:
+        expire_at += ctx.now_ms
+        if expire_at > INT64_MAX:
             raise invalid_expire_time(command)
     key = args[1]
     record = ctx.find(key)
-    if record is None or not holds(conditions, record.deadline, deadline):
+    if record is None or not holds(conditions, record.expire_at, expire_at):
         return 0
-    expire_at(ctx, key, deadline)
+    expire_key(ctx, key, expire_at)
     return 1
 
 
@@ -174,14 +174,14 @@ def holds(conditions: frozenset[bytes], current: int, wanted: int) -> bool:
     """Tell whether every condition allows `wanted` in place of `current`. No deadline is the latest one."""
     if not conditions:
         return True
-    has_deadline = current != NO_DEADLINE
-    if b"NX" in conditions and has_deadline:
+    has_ttl = current != NO_EXPIRE_TIME
+    if b"NX" in conditions and has_ttl:
         return False
-    if b"XX" in conditions and not has_deadline:
+    if b"XX" in conditions and not has_ttl:
         return False
-    if b"GT" in conditions and (not has_deadline or wanted <= current):
+    if b"GT" in conditions and (not has_ttl or wanted <= current):
         return False
-    return not (b"LT" in conditions and has_deadline and wanted >= current)
+    return not (b"LT" in conditions and has_ttl and wanted >= current)
 
 
 # The options of SET and GETEX: words such as NX, and a time at which the key expires.
@@ -197,10 +197,10 @@ class Options(NamedTuple):
     amount: bytes
     """The time itself, as the client sent it."""
 
-    def deadline(self, now_ms: int, command: str) -> int:
+    def expire_at(self, now_ms: int, command: str) -> int:
         """Return the deadline that the time means. Raise ReplyError if Redis refuses the time."""
         assert self.unit is not None, "the caller has looked"
-        return deadline_of_option(now_ms, self.amount, self.unit, command)
+        return expiry_of_option(now_ms, self.amount, self.unit, command)
 
 
 def parse_options(args: Args, start: int, words: Collection[bytes]) -> Options:

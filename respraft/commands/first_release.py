@@ -18,7 +18,7 @@ from fractions import Fraction
 from functools import partial
 from typing import Final, NamedTuple
 
-from respraft.commands.expiry import TIME_UNITS, deadline_of_option, holds, parse_conditions, parse_options
+from respraft.commands.expiry import TIME_UNITS, expiry_of_option, holds, parse_conditions, parse_options
 from respraft.engine.arguments import parse_database
 from respraft.engine.definition import Args
 from respraft.engine.effects import PLACE_BITS
@@ -35,7 +35,7 @@ from respraft.keyspace.first_release import string_record
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import (
     DATABASES,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     STRING,
     decode_record,
     encode_record,
@@ -56,12 +56,12 @@ _KEYS_MAX: Final = 100_000
 
 class _String(NamedTuple):
     value: bytes
-    deadline: int = NO_DEADLINE
+    expire_at: int = NO_EXPIRE_TIME
 
     @property
     def size(self) -> int:
         """Return the length of its record in the first release."""
-        return len(encode_record(STRING, self.deadline, 0, b"")) + len(self.value)
+        return len(encode_record(STRING, self.expire_at, 0, b"")) + len(self.value)
 
 
 class _Entry:
@@ -83,19 +83,19 @@ class _Entry:
             return None
         _require(self._bytes_left >= 0)
         record = decode_record(stored)
-        found = _String(strings.read(data, record), record.deadline)
+        found = _String(strings.read(data, record), record.expire_at)
         self._bytes_left -= found.size
         _require(self._bytes_left >= 0)
-        return None if NO_DEADLINE < found.deadline <= self.now_ms else found
+        return None if NO_EXPIRE_TIME < found.expire_at <= self.now_ms else found
 
     def put(self, key: bytes, string: _String | None, database: int | None = None) -> None:
         """Store a string. None, or a deadline that is over, deletes the key."""
         database = self.database if database is None else database
         data = self.databases[database]
         record = None
-        if string is not None and not NO_DEADLINE < string.deadline <= self.now_ms:
+        if string is not None and not NO_EXPIRE_TIME < string.expire_at <= self.now_ms:
             self.written[database] += string.size
-            record = string_record(key, string.deadline, self.revision, string.value)
+            record = string_record(key, string.expire_at, self.revision, string.value)
             if reference := reference_of(record):
                 data.values.put(reference[1:], string.value)
         data.put(key, record, data.get(key))
@@ -106,10 +106,10 @@ class _Entry:
 
     def replace(self, key: bytes, value: bytes) -> None:
         found = self.find(key)
-        self.put(key, _String(value, NO_DEADLINE if found is None else found.deadline))
+        self.put(key, _String(value, NO_EXPIRE_TIME if found is None else found.expire_at))
 
-    def set_deadline(self, key: bytes, deadline: int) -> None:
-        self.put(key, _String(self.value(key), deadline))
+    def set_expiry(self, key: bytes, expire_at: int) -> None:
+        self.put(key, _String(self.value(key), expire_at))
 
     def delete(self, key: bytes) -> None:
         if self.find(key):
@@ -150,7 +150,7 @@ def _only_sets(name: bytes, args: Args) -> bool:
 def _set(entry: _Entry, args: Args) -> None:
     key = args[1]
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
-    deadline = NO_DEADLINE if options.unit is None else options.deadline(entry.now_ms, "set")
+    expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry.now_ms, "set")
     if b"GET" in options.words:
         entry.find(key)
     if (b"NX" in options.words and entry.find(key)) or (b"XX" in options.words and not entry.find(key)):
@@ -158,11 +158,11 @@ def _set(entry: _Entry, args: Args) -> None:
     if b"KEEPTTL" in options.words:
         entry.replace(key, args[2])
     else:
-        entry.put(key, _String(args[2], deadline))
+        entry.put(key, _String(args[2], expire_at))
 
 
 def _setex(unit: bytes, entry: _Entry, args: Args) -> None:
-    entry.put(args[1], _String(args[3], deadline_of_option(entry.now_ms, args[2], TIME_UNITS[unit], "set")))
+    entry.put(args[1], _String(args[3], expiry_of_option(entry.now_ms, args[2], TIME_UNITS[unit], "set")))
 
 
 def _getset(entry: _Entry, args: Args) -> None:
@@ -179,9 +179,9 @@ def _getex(entry: _Entry, args: Args) -> None:
     options = parse_options(args, 2, (b"PERSIST",))
     _require(entry.find(args[1]))
     if options.unit is not None:
-        entry.set_deadline(args[1], options.deadline(entry.now_ms, "getex"))
+        entry.set_expiry(args[1], options.expire_at(entry.now_ms, "getex"))
     elif options.words:
-        entry.set_deadline(args[1], NO_DEADLINE)
+        entry.set_expiry(args[1], NO_EXPIRE_TIME)
 
 
 def _mset(entry: _Entry, args: Args, *, only_new: bool = False) -> None:
@@ -211,7 +211,7 @@ def _increment(sign: int, entry: _Entry, args: Args) -> None:
     found = entry.find(args[1]) or _String(b"0")
     total = parse_int64(found.value) + amount
     _require(INT64_MIN <= total <= INT64_MAX)
-    entry.put(args[1], _String(b"%d" % total, found.deadline))
+    entry.put(args[1], _String(b"%d" % total, found.expire_at))
 
 
 def _incrbyfloat(entry: _Entry, args: Args) -> None:
@@ -231,20 +231,20 @@ def _delete(entry: _Entry, args: Args) -> None:
 def _expire(option: bytes, entry: _Entry, args: Args) -> None:
     unit, conditions = TIME_UNITS[option], parse_conditions(args[3:])
     given = parse_int64(args[2]) * unit.scale
-    deadline = given + entry.now_ms if unit.relative else given
-    _require(given >= INT64_MIN and deadline <= INT64_MAX)
+    expire_at = given + entry.now_ms if unit.relative else given
+    _require(given >= INT64_MIN and expire_at <= INT64_MAX)
     found = entry.find(args[1])
-    _require(found and holds(conditions, found.deadline, deadline))
-    if deadline <= entry.now_ms:
+    _require(found and holds(conditions, found.expire_at, expire_at))
+    if expire_at <= entry.now_ms:
         entry.delete(args[1])
     else:
-        entry.set_deadline(args[1], deadline)
+        entry.set_expiry(args[1], expire_at)
 
 
 def _persist(entry: _Entry, args: Args) -> None:
     found = entry.find(args[1])
-    _require(found and found.deadline)
-    entry.set_deadline(args[1], NO_DEADLINE)
+    _require(found and found.expire_at)
+    entry.set_expiry(args[1], NO_EXPIRE_TIME)
 
 
 def _rename(entry: _Entry, args: Args, *, only_new: bool = False) -> None:

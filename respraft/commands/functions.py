@@ -35,7 +35,7 @@ from respraft.engine.documentation import help_reply
 from respraft.engine.glob import compile_glob
 from respraft.engine.numbers import parse_int64
 from respraft.engine.scripting import Scripting, Writes, number_of_keys
-from respraft.keyspace.system_tables import Texts
+from respraft.keyspace.system_tables import SystemTable
 from respraft.lua.functions import Library, call, library_name, not_loadable
 from respraft.lua.functions import load as load_library
 from respraft.lua.interpreter import NeedsSeed, too_much_work
@@ -324,7 +324,7 @@ def _codes(reader: Reader) -> Iterator[bytes]:
         yield reader.string()
 
 
-def library_codes(texts: Texts) -> list[bytes]:
+def library_codes(texts: SystemTable) -> list[bytes]:
     """Return the code of each library in a keyspace."""
     return [library.code for library in _by_name(texts).values() if library is not None]
 
@@ -343,12 +343,12 @@ def _libraries(ctx: Context) -> Mapping[bytes, _Stored]:
     return libraries
 
 
-def _by_name(texts: Texts) -> Mapping[bytes, _Stored | None]:
+def _by_name(texts: SystemTable) -> Mapping[bytes, _Stored | None]:
     names: Iterator[bytes] = (name for name in texts.names() if not name.startswith(b"@"))
     return {name: _find(texts, name) for name in sorted(names)}
 
 
-def _find(texts: Texts, name: bytes) -> _Stored | None:
+def _find(texts: SystemTable, name: bytes) -> _Stored | None:
     """Return a library, or None if its record cannot be decoded."""
     try:
         return _decode(texts.get(name) or b"")

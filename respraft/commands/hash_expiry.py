@@ -21,7 +21,7 @@ from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, A
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import NO_DEADLINE
+from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
 
 NO_FIELD: Final = NO_KEY
@@ -67,9 +67,9 @@ def hpersist(ctx: Context, args: Args) -> list[int]:
     changed = ctx.open(Hash, args[1])
     replies = []
     for field in fields:
-        reply = _deadline(changed, field)
+        reply = _expiry(changed, field)
         if reply > 0:
-            changed.set_deadline(field, NO_DEADLINE)
+            changed.set_expiry(field, NO_EXPIRE_TIME)
             reply = _DONE
         replies.append(reply)
     if _DONE in replies:
@@ -86,13 +86,13 @@ def httl(ctx: Context, args: Args) -> list[int]:
 @command("HPTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hpttl(ctx: Context, args: Args) -> list[int]:
     """Return the time until each field expires, in milliseconds."""
-    return [deadline if deadline < 0 else deadline - ctx.now_ms for deadline in hpexpiretime(ctx, args)]
+    return [expire_at if expire_at < 0 else expire_at - ctx.now_ms for expire_at in hpexpiretime(ctx, args)]
 
 
 @command("HEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hexpiretime(ctx: Context, args: Args) -> list[int]:
     """Return the deadline of each field, in seconds, rounded to the nearest."""
-    return [to_seconds(deadline) for deadline in hpexpiretime(ctx, args)]
+    return [to_seconds(expire_at) for expire_at in hpexpiretime(ctx, args)]
 
 
 @command("HPEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
@@ -101,7 +101,7 @@ def hpexpiretime(ctx: Context, args: Args) -> list[int]:
     fields = _parse_fields(args, 2, refusal=syntax_error())
     ctx.spend(len(fields))
     found = ctx.open(Hash, args[1])
-    return [_deadline(found, field) for field in fields]
+    return [_expiry(found, field) for field in fields]
 
 
 @command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
@@ -112,19 +112,19 @@ def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
     fields = _parse_fields(args, at)
     ctx.spend(len(fields))
     changed = ctx.open(Hash, args[1])
-    deadline = NO_DEADLINE
+    expire_at = NO_EXPIRE_TIME
     if options.unit is not None:
-        deadline = _parse_deadline(ctx, options.amount, options.unit, "hgetex")
+        expire_at = _parse_expiry(ctx, options.amount, options.unit, "hgetex")
     values = changed.get_many(fields)
     there = [field for field, value in zip(fields, values, strict=True) if value is not None]
     if options.unit is not None:
         for field in there:
-            _set_deadline(ctx, changed, field, deadline)
+            _set_expiry(ctx, changed, field, expire_at)
         if there:
-            ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
-    elif options.words and any(changed.deadline(field) for field in there):
+            ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
+    elif options.words and any(changed.expire_at(field) for field in there):
         for field in there:
-            changed.set_deadline(field, NO_DEADLINE)
+            changed.set_expiry(field, NO_EXPIRE_TIME)
         ctx.save(args[1], changed, HASH_EVENT, "hpersist")
     return values
 
@@ -137,23 +137,23 @@ def hsetex(ctx: Context, args: Args) -> int:
     if options.words >= {b"FNX", b"FXX"}:
         raise syntax_error()
     pairs = _parse_fields(args, at, words_each=2)
-    deadline = NO_DEADLINE
+    expire_at = NO_EXPIRE_TIME
     if options.unit is not None:
-        deadline = _parse_deadline(ctx, options.amount, options.unit, "hsetex")
+        expire_at = _parse_expiry(ctx, options.amount, options.unit, "hsetex")
     fields = pairs[::2]
     ctx.spend(len(fields))
     changed = ctx.open(Hash, args[1])
     if not _allows(options.words, changed, fields):
         return 0
     for field, value in zip(fields, pairs[1::2], strict=True):
-        changed.put(field, value, keep_deadline=b"KEEPTTL" in options.words)
+        changed.put(field, value, keep_ttl=b"KEEPTTL" in options.words)
     ctx.save(args[1], changed, HASH_EVENT, "hset")
     if options.unit is not None:
         for field in fields:
-            _set_deadline(ctx, changed, field, deadline)
-        if deadline <= ctx.now_ms:
+            _set_expiry(ctx, changed, field, expire_at)
+        if expire_at <= ctx.now_ms:
             ctx.notify(HASH_EVENT, "hexpire", args[1])
-        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
+        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
     return 1
 
 
@@ -177,42 +177,42 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
     at = _find_fields(args, 3)
     conditions = parse_conditions(args[3:at])
     fields = _parse_fields(args, at)
-    deadline = _parse_deadline(ctx, args[2], unit, command)
+    expire_at = _parse_expiry(ctx, args[2], unit, command)
     ctx.spend(len(fields))
     changed = ctx.open(Hash, args[1])
     replies = []
     for field in fields:
-        current = _deadline(changed, field)
+        current = _expiry(changed, field)
         if current == NO_FIELD:
             replies.append(NO_FIELD)
-        elif not holds(conditions, max(current, NO_DEADLINE), deadline):
+        elif not holds(conditions, max(current, NO_EXPIRE_TIME), expire_at):
             replies.append(_REFUSED)
         else:
-            replies.append(_set_deadline(ctx, changed, field, deadline))
+            replies.append(_set_expiry(ctx, changed, field, expire_at))
     if max(replies) > _REFUSED:
-        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, deadline))
+        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
     return replies
 
 
-def _set_deadline(ctx: Context, changed: Hash, field: bytes, deadline: int) -> int:
+def _set_expiry(ctx: Context, changed: Hash, field: bytes, expire_at: int) -> int:
     """Give a field that is there a deadline. Delete it if the deadline has passed."""
-    if deadline <= ctx.now_ms:
+    if expire_at <= ctx.now_ms:
         changed.remove(field)
         return _DELETED
-    changed.set_deadline(field, deadline)
+    changed.set_expiry(field, expire_at)
     return _DONE
 
 
-def _event(ctx: Context, deadline: int) -> str:
+def _event(ctx: Context, expire_at: int) -> str:
     """Return the key event for fields that got a deadline."""
-    return "hexpired" if deadline <= ctx.now_ms else "hexpire"
+    return "hexpired" if expire_at <= ctx.now_ms else "hexpire"
 
 
-def _deadline(found: Hash, field: bytes) -> int:
+def _expiry(found: Hash, field: bytes) -> int:
     """Return the deadline of a field, NO_EXPIRY or NO_FIELD."""
     if found.get(field) is None:
         return NO_FIELD
-    return found.deadline(field) or NO_EXPIRY
+    return found.expire_at(field) or NO_EXPIRY
 
 
 def _allows(words: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
@@ -253,13 +253,13 @@ def _find_fields(args: Args, start: int) -> int:
     raise _wrong_number()
 
 
-def _parse_deadline(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
+def _parse_expiry(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
     """Return the deadline that a command asks for. It may be in the past."""
     given = parse_int64(amount)
-    deadline = given * unit.scale + (ctx.now_ms if unit.relative else 0)
-    if given < 0 or deadline > INT64_MAX:
+    expire_at = given * unit.scale + (ctx.now_ms if unit.relative else 0)
+    if given < 0 or expire_at > INT64_MAX:
         raise invalid_expire_time(command)
-    return deadline
+    return expire_at
 
 
 def _wrong_number() -> ReplyError:

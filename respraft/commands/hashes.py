@@ -131,7 +131,7 @@ def hincrby(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", "hash value is not an integer") from None
     if not INT64_MIN <= total <= INT64_MAX:
         raise would_overflow()
-    changed.put(args[2], b"%d" % total, keep_deadline=True)
+    changed.put(args[2], b"%d" % total, keep_ttl=True)
     ctx.save(args[1], changed, HASH_EVENT, "hincrby")
     return total
 
@@ -152,7 +152,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
     if total is None:
         raise ReplyError("ERR", "increment would produce NaN or Infinity")
     text = format_long_double(total)
-    changed.put(args[2], text, keep_deadline=True)
+    changed.put(args[2], text, keep_ttl=True)
     ctx.save(args[1], changed, HASH_EVENT, "hincrbyfloat")
     return text
 

@@ -34,7 +34,7 @@ from respraft.keyspace.record import (
     DATABASES,
     HASH,
     LIST,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     SET,
     SORTED_SET,
     STREAM,
@@ -205,8 +205,8 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     replaces, absolute = _parse_restore_options(args[4:])
     if not replaces and ctx.exists(key):
         raise ReplyError("BUSYKEY", "Target key name already exists.")
-    deadline = parse_int64(args[2])
-    if deadline < 0:
+    expire_at = parse_int64(args[2])
+    if expire_at < 0:
         raise ReplyError("ERR", "Invalid TTL value, must be >= 0")
     try:
         payload = unseal(args[3])
@@ -218,9 +218,9 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     except BadValue:
         raise ReplyError("ERR", "Bad data format") from None
     deleted = ctx.delete(key)
-    if deadline and not absolute:
-        deadline += ctx.now_ms
-    if deadline and deadline <= ctx.now_ms:
+    if expire_at and not absolute:
+        expire_at += ctx.now_ms
+    if expire_at and expire_at <= ctx.now_ms:
         if deleted:
             ctx.notify(GENERIC_EVENT, "del", key)
         return OK
@@ -228,8 +228,8 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         create_stream(ctx, key, value)
     else:
         _create(ctx, key, value)
-    if deadline != NO_DEADLINE:
-        ctx.set_deadline(key, deadline)
+    if expire_at != NO_EXPIRE_TIME:
+        ctx.set_expiry(key, expire_at)
     # An element takes longer than in other commands. A large value can be restored nevertheless, but a script
     # or a transaction can do little more then.
     ctx.work_left -= RESTORED_ELEMENTS * (work_left - ctx.work_left)

@@ -8,7 +8,7 @@ that the client has chosen for itself, and by their sequence: 1, 2, 3 and so on.
     RAFT.ONCE shop-f3a9 1 DECRBY balance 30     ->  70, and the balance is still 70
 
 An error of the command is a reply as well. The last sequence of a client is never forgotten, but its reply
-may be (`Executed`). Then the request gets the error EXECUTED.
+may be (`OnceReplies`). Then the request gets the error EXECUTED.
 """
 
 from typing import Final
@@ -17,12 +17,12 @@ import msgspec
 
 from respraft.engine.arguments import parse_from
 from respraft.engine.budget import REVISIONS_LEVEL
-from respraft.engine.context import Context, DeadlineAhead
+from respraft.engine.context import Context, ExpiryAhead
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
 from respraft.engine.effects import PLACE_BITS
 from respraft.engine.numbers import parse_int64
-from respraft.keyspace.record import parts_deadline_of, revision_in
+from respraft.keyspace.record import parts_expiry_of, revision_in
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
 
@@ -131,10 +131,10 @@ def _has_expired_fields(ctx: Context, key: bytes) -> bool:
     stored = ctx.data.get(key)
     if stored is None or ctx.level < REVISIONS_LEVEL:
         return False
-    deadline = parts_deadline_of(stored)
-    if ctx.log_time_ms < deadline <= ctx.now_ms:
-        raise DeadlineAhead
-    return deadline <= ctx.now_ms
+    expire_at = parts_expiry_of(stored)
+    if ctx.log_time_ms < expire_at <= ctx.now_ms:
+        raise ExpiryAhead
+    return expire_at <= ctx.now_ms
 
 
 @own_command(

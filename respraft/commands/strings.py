@@ -7,7 +7,7 @@ A command checks offsets, numbers and lengths before it writes anything or alloc
 from fractions import Fraction
 from typing import Final
 
-from respraft.commands.expiry import TIME_UNITS, deadline_of_option, expire_at, parse_options, remove_deadline
+from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, parse_options, remove_ttl
 from respraft.commands.strings_compiled import (
     get_many,
     incr_many,
@@ -39,7 +39,7 @@ from respraft.engine.numbers import (
     parse_int64,
     parse_long_double,
 )
-from respraft.keyspace.record import NO_DEADLINE
+from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity, wrong_type
 from respraft.resp.replies import OK, Reply, SimpleString
 
@@ -66,7 +66,7 @@ def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
         return OK
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
     words = options.words
-    deadline = options.deadline(ctx.now_ms, "set") if options.unit is not None else NO_DEADLINE
+    expire_at = options.expire_at(ctx.now_ms, "set") if options.unit is not None else NO_EXPIRE_TIME
     old = ctx.get_string(key) if b"GET" in words else None
     if (b"NX" in words and ctx.exists(key)) or (b"XX" in words and not ctx.exists(key)):
         return old
@@ -74,7 +74,7 @@ def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
         ctx.replace_string(key, value)
         ctx.notify(STRING_EVENT, "set", key)
     else:
-        _set(ctx, key, value, deadline)
+        _set(ctx, key, value, expire_at)
     return old if b"GET" in words else OK
 
 
@@ -90,23 +90,23 @@ def setnx(ctx: Context, args: Args) -> int:
 @command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, together=setex_many)
 def setex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some seconds."""
-    _set(ctx, args[1], args[3], deadline_of_option(ctx.now_ms, args[2], TIME_UNITS[b"EX"], "setex"))
+    _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"EX"], "setex"))
     return OK
 
 
 @command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, together=psetex_many)
 def psetex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some milliseconds."""
-    _set(ctx, args[1], args[3], deadline_of_option(ctx.now_ms, args[2], TIME_UNITS[b"PX"], "psetex"))
+    _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"PX"], "psetex"))
     return OK
 
 
-def _set(ctx: Context, key: bytes, value: bytes, deadline: int = NO_DEADLINE) -> None:
-    ctx.set_string(key, value, deadline=deadline)
+def _set(ctx: Context, key: bytes, value: bytes, expire_at: int = NO_EXPIRE_TIME) -> None:
+    ctx.set_string(key, value, expire_at=expire_at)
     ctx.notify(STRING_EVENT, "set", key)
-    if deadline:
+    if expire_at:
         ctx.notify(GENERIC_EVENT, "expire", key)
-        if deadline <= ctx.now_ms:
+        if expire_at <= ctx.now_ms:
             ctx.notify(EXPIRED_EVENT, "expired", key)
 
 
@@ -137,9 +137,9 @@ def getex(ctx: Context, args: Args) -> bytes | None:
     if value is None:  # Redis does not check the time then.
         return None
     if options.unit is not None:
-        expire_at(ctx, key, options.deadline(ctx.now_ms, "getex"))
+        expire_key(ctx, key, options.expire_at(ctx.now_ms, "getex"))
     elif options.words:
-        remove_deadline(ctx, key)
+        remove_ttl(ctx, key)
     return value
 
 
@@ -201,7 +201,7 @@ def append(ctx: Context, args: Args) -> int:
         if record is None:
             ctx.set_string(key, b"")
         elif ctx.level >= REVISIONS_LEVEL:
-            ctx.set_deadline(key, record.deadline)  # For a new revision: WATCH sees a change, as in Redis.
+            ctx.set_expiry(key, record.expire_at)  # For a new revision: WATCH sees a change, as in Redis.
     ctx.notify(STRING_EVENT, "append", key)
     return length
 

@@ -7,17 +7,17 @@ option is given; otherwise the command's own function runs.
 
 from typing import Final
 
-from respraft.commands.expiry import TIME_UNITS, TimeUnit, deadline_of_option
+from respraft.commands.expiry import TIME_UNITS, TimeUnit, expiry_of_option
 from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
 from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.database import PREFETCH_KEYS
 from respraft.keyspace.record import (
-    HAS_DEADLINE,
+    HAS_TTL,
     STRING,
     VALUE_AT,
-    deadline_of,
     encode_record,
+    expiry_of,
     reference_of,
     type_of,
     value_start,
@@ -49,7 +49,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
                 continue
             if stored[0] == STRING:  # Neither a deadline nor a reference.
                 replies.append(stored[VALUE_AT:])
-            elif stored[0] != STRING | HAS_DEADLINE:
+            elif stored[0] != STRING | HAS_TTL:
                 return missing
             elif context.is_live(stored):
                 replies.append(stored[value_start(stored) :])
@@ -68,17 +68,17 @@ def set_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
         return _set_strings(context, columns[0], columns[1], None)
     units = {TIME_UNITS.get(option.upper()) for option in set(columns[2])} if len(columns) == 4 else set()
     unit = units.pop() if len(units) == 1 else None
-    return [] if unit is None else _set_with_deadlines(context, columns[0], columns[1], columns[3], unit)
+    return [] if unit is None else _set_with_expiries(context, columns[0], columns[1], columns[3], unit)
 
 
 def setex_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
     """SETEX key seconds value."""
-    return _set_with_deadlines(context, columns[0], columns[2], columns[1], TIME_UNITS[b"EX"])
+    return _set_with_expiries(context, columns[0], columns[2], columns[1], TIME_UNITS[b"EX"])
 
 
 def psetex_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
     """PSETEX key milliseconds value."""
-    return _set_with_deadlines(context, columns[0], columns[2], columns[1], TIME_UNITS[b"PX"])
+    return _set_with_expiries(context, columns[0], columns[2], columns[1], TIME_UNITS[b"PX"])
 
 
 def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
@@ -115,39 +115,37 @@ def increment(context: Context, key: bytes, amount: int) -> int:
     total = (int(digits) if plain else parse_int64(digits)) + amount
     if not INT64_MIN <= total <= INT64_MAX:
         raise would_overflow()
-    record = encode_record(STRING, deadline_of(stored), context.revision, b"%d" % total)
+    record = encode_record(STRING, expiry_of(stored), context.revision, b"%d" % total)
     context.data.put(key, record, stored)
     context.notify(STRING_EVENT, "incrby", key)
     return total
 
 
-def _set_with_deadlines(
+def _set_with_expiries(
     context: Context, keys: list[bytes], values: list[bytes], amounts: list[bytes], unit: TimeUnit
 ) -> list[Reply]:
     """Set strings that expire. Run nothing if an amount is refused, or may be a time in the past."""
     if not unit.relative:
         return []
     try:
-        deadlines = {
-            amount: deadline_of_option(context.now_ms, amount, unit, "set") for amount in set(amounts)
-        }
+        expiries = {amount: expiry_of_option(context.now_ms, amount, unit, "set") for amount in set(amounts)}
     except ReplyError:
         return []
-    return _set_strings(context, keys, values, list(map(deadlines.__getitem__, amounts)))
+    return _set_strings(context, keys, values, list(map(expiries.__getitem__, amounts)))
 
 
 def _set_strings(
-    context: Context, keys: list[bytes], values: list[bytes], deadlines: list[int] | None
+    context: Context, keys: list[bytes], values: list[bytes], expiries: list[int] | None
 ) -> list[Reply]:
     """Set strings, and report the effects that single commands would have."""
     wanted = context.effects.wanted & (STRING_EVENT | GENERIC_EVENT | EXPIRED_EVENT | NEW_EVENT)
-    if wanted and (context.data.first_deadline <= context.now_ms or context.effects.wanted & NEW_EVENT):
+    if wanted and (context.data.first_expiry <= context.now_ms or context.effects.wanted & NEW_EVENT):
         return []  # Events of expired and of new keys come between those of the commands.
-    context.data.set_strings(keys, values, deadlines, context.next_revisions(len(keys)))
+    context.data.set_strings(keys, values, expiries, context.next_revisions(len(keys)))
     if wanted:
         for key in keys:
             context.notify(STRING_EVENT, "set", key)
-            if deadlines is not None:
+            if expiries is not None:
                 context.notify(GENERIC_EVENT, "expire", key)
             context.revision += context.step
     return [OK] * len(keys)

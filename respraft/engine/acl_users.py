@@ -25,7 +25,7 @@ from respraft.engine.acl import (
 )
 from respraft.engine.context import Context
 from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
-from respraft.keyspace.system_tables import Texts
+from respraft.keyspace.system_tables import SystemTable
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
@@ -41,7 +41,7 @@ DEFAULT: Final = b"default"
 class Users:
     """The users of a state, with their rules."""
 
-    def __init__(self, texts: Texts) -> None:
+    def __init__(self, texts: SystemTable) -> None:
         """Read the rules when they are needed."""
         self._texts = texts
         self.level = 1

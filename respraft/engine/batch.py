@@ -10,7 +10,7 @@ from respraft.engine.context import Context
 from respraft.engine.definition import FIRST, Args, Definition, Kind, keys_of
 from respraft.keyspace.database import Database
 from respraft.keyspace.keyspace import Keyspace
-from respraft.replica.columns import ALIKE_MIN, Columns, columns_of
+from respraft.replica.columns import UNIFORM_MIN, Columns, columns_of
 from respraft.resp.errors import ReplyError, unknown_command, wrong_arity
 from respraft.resp.replies import Reply
 
@@ -140,7 +140,7 @@ def ends_of(definitions: list[Definition], commands: Sequence[Args], databases: 
             and (not databases or databases[position] == databases[start])
         ):
             continue
-        if definitions[start].together is not None and position - start >= ALIKE_MIN:
+        if definitions[start].together is not None and position - start >= UNIFORM_MIN:
             ends[start:position] = [position] * (position - start)
         elif (
             position < number

@@ -28,15 +28,15 @@ from respraft.keyspace.record import (
     EXPIRES,
     HAS_REFERENCE,
     INLINE_BYTES_MAX,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     STRING,
     VALUE_AT,
     Record,
-    deadline_of,
     decode_record,
     encode_length,
     encode_record,
     end_of_life,
+    expiry_of,
     has_lost_all_parts,
     plain_header,
     refer,
@@ -47,7 +47,7 @@ from respraft.keyspace.record import (
 from respraft.resp.errors import ReplyError, no_such_key, string_too_long, too_big, wrong_type
 
 
-class DeadlineAhead(Exception):
+class ExpiryAhead(Exception):
     """A key has expired by the read's clock, and not by the log's time. Command functions let it pass."""
 
 
@@ -277,21 +277,21 @@ class Context:
                 self.spend_bytes(len(part))
                 yield offset, part
 
-    def set_string(self, key: bytes, value: bytes, *, deadline: int = NO_DEADLINE) -> None:
+    def set_string(self, key: bytes, value: bytes, *, expire_at: int = NO_EXPIRE_TIME) -> None:
         """Create a string, or overwrite a key of any type and its deadline.
 
         A deadline at or before now deletes the key instead.
         """
         data = self.data
         old = data.get(key)
-        if deadline and deadline <= self.now_ms:
+        if expire_at and expire_at <= self.now_ms:
             data.put(key, None, old)
         elif len(value) > INLINE_BYTES_MAX:
             reference = data.create_value(value)
-            record = encode_record(STRING, deadline, self.revision, encode_length(len(value)), reference)
+            record = encode_record(STRING, expire_at, self.revision, encode_length(len(value)), reference)
             data.put(key, record, old)
-        elif deadline:
-            data.put(key, encode_record(STRING, deadline, self.revision, value), old)
+        elif expire_at:
+            data.put(key, encode_record(STRING, expire_at, self.revision, value), old)
         else:
             data.put(key, plain_header(STRING, self.revision) + value, old)
 
@@ -313,17 +313,17 @@ class Context:
         if start + len(part) > length_max:
             raise string_too_long()
         if record is None:
-            record = Record(STRING, NO_DEADLINE, 0, b"", b"")
+            record = Record(STRING, NO_EXPIRE_TIME, 0, b"", b"")
         if record.reference[:1] not in (b"", ELEMENTS):
             self.spend_bytes(length)  # It is cut into pieces.
         reference, value = strings.write(self.data, record, start, part)
-        self._store(key, STRING, record.deadline, value, reference)
+        self._store(key, STRING, record.expire_at, value, reference)
         return max(length, start + len(part))
 
     def replace_string(self, key: bytes, value: bytes) -> None:
         """Give a string another value. Its deadline stays."""
         record = self.find(key)
-        self.set_string(key, value, deadline=NO_DEADLINE if record is None else record.deadline)
+        self.set_string(key, value, expire_at=NO_EXPIRE_TIME if record is None else record.expire_at)
 
     # Collections.
 
@@ -347,9 +347,9 @@ class Context:
             collection = kind(self.data, number, stored[value_start(stored) :])
             if number and number not in self.large.seen:
                 self.large.look(self.database, key, collection)
-            if isinstance(collection, Hash) and collection.first_deadline <= self.now_ms:
+            if isinstance(collection, Hash) and collection.first_expiry <= self.now_ms:
                 if self.log_time_ms < self.now_ms:
-                    raise DeadlineAhead
+                    raise ExpiryAhead
                 collection.hide(self.now_ms)
         collection.record = stored
         return collection
@@ -367,9 +367,9 @@ class Context:
         record = None
         empty = collection.empty
         if not empty:
-            deadline = NO_DEADLINE if old is None or not self.is_live(old) else deadline_of(old)
+            expire_at = NO_EXPIRE_TIME if old is None or not self.is_live(old) else expiry_of(old)
             reference = refer(ELEMENTS, collection.collection) if collection.collection else b""
-            record = encode_record(collection.TYPE, deadline, self.revision, collection.value, reference)
+            record = encode_record(collection.TYPE, expire_at, self.revision, collection.value, reference)
         self.data.put(key, record, old)
         collection.record = record
         if kind and self.effects.wanted:
@@ -401,13 +401,14 @@ class Context:
         """Tell whether there is a key in another database."""
         return self._live(self._keyspace.databases[database], key) is not None
 
-    def set_deadline(self, key: bytes, deadline: int) -> None:
-        """Give a key a deadline; NO_DEADLINE takes it away. A deadline at or before now deletes the key."""
+    def set_expiry(self, key: bytes, expire_at: int) -> None:
+        """Give a key a deadline; NO_EXPIRE_TIME takes it away. A deadline at or before now deletes the
+        key."""
         record = self._found(key)
-        if deadline and deadline <= self.now_ms:
+        if expire_at and expire_at <= self.now_ms:
             self.data.put(key, None, self.data.get(key))
         else:
-            self._store(key, record.type, deadline, record.value, record.reference)
+            self._store(key, record.type, expire_at, record.value, record.reference)
 
     def delete(self, key: bytes) -> bool:
         """Delete a key; tell whether it was there."""
@@ -422,7 +423,7 @@ class Context:
         record = self._found(source)
         if source != target:
             self.data.put(source, None, self.data.get(source), moves=True)
-            self._store(target, record.type, record.deadline, record.value, record.reference)
+            self._store(target, record.type, record.expire_at, record.value, record.reference)
 
     def copy(self, source: bytes, target: bytes, *, target_database: int | None = None) -> None:
         """Copy a key and its deadline to another key, which may be taken."""
@@ -435,15 +436,15 @@ class Context:
             value = strings.read(self.data, record)
             self.spend_bytes(len(value))
             reference = data.create_value(value)
-        copied = encode_record(record.type, record.deadline, self.revision, record.value, reference)
+        copied = encode_record(record.type, record.expire_at, self.revision, record.value, reference)
         data.put(target, copied, data.get(target))
 
     # The whole database.
 
     def count(self) -> int:
         """Return the number of keys (DBSIZE). Expired keys that are not removed yet count, as in Redis."""
-        if self.log_time_ms < self.data.first_deadline <= self.now_ms:
-            raise DeadlineAhead
+        if self.log_time_ms < self.data.first_expiry <= self.now_ms:
+            raise ExpiryAhead
         return self.data.count
 
     def clear(self, database: int | None = None) -> None:
@@ -454,8 +455,8 @@ class Context:
                 data.clear()
                 data.removals.note_all(data.number, self.revision)
 
-    def _store(self, key: bytes, kind: int, deadline: int, value: bytes, reference: bytes) -> None:
-        record = encode_record(kind, deadline, self.revision, value, reference)
+    def _store(self, key: bytes, kind: int, expire_at: int, value: bytes, reference: bytes) -> None:
+        record = encode_record(kind, expire_at, self.revision, value, reference)
         self.data.put(key, record, self.data.get(key))
 
     def _copy_rows(self, reference: bytes, target: Database) -> bytes:
@@ -492,12 +493,12 @@ class Context:
         if end > self.now_ms:
             return True
         if end > self.log_time_ms:
-            raise DeadlineAhead
+            raise ExpiryAhead
         return False
 
     def _notify_change(self, data: Database, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Report that a key had expired before the present command changed it, or that the key is new."""
-        overdue = old is not None and NO_DEADLINE < deadline_of(old) <= self.now_ms
+        overdue = old is not None and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
         if overdue:
             self.notify(EXPIRED_EVENT, "expired", key, database=self._keyspace.databases.index(data))
         if record is not None and (old is None or overdue):

@@ -29,7 +29,7 @@ Args: TypeAlias = list[bytes]
 CommandFunction: TypeAlias = Callable[[Context, Args], Reply]
 """Does the work of a command. To refuse the command it raises ReplyError, and has then changed nothing."""
 
-TogetherFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
+BatchFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
 """Runs many calls of a command at once. All calls have the same number of words, and their first argument is
 their only key.
 
@@ -160,7 +160,7 @@ class Definition:
     kind: Kind
     function: Callable[..., Any] | None = None
     """None if the command exists only through its subcommands."""
-    together: TogetherFunction | None = None
+    together: BatchFunction | None = None
     waits: Waits | None = None
     flags: int = 0
     keys: KeyRange = NO_KEYS
@@ -179,16 +179,16 @@ class Definition:
     """The function checks the number of words itself. EXEC does this, to end its transaction."""
     subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
     """By their second word, upper-case."""
-    words_min: int = field(init=False)
-    words_max: int = field(init=False)
+    args_min: int = field(init=False)
+    args_max: int = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "words_min", abs(self.arity))
+        object.__setattr__(self, "args_min", abs(self.arity))
         step = max(1, self.keys.step)
         most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step
         if self.arity > 0:
             most = sys.maxsize if self.counts_words else self.arity
-        object.__setattr__(self, "words_max", most)
+        object.__setattr__(self, "args_max", most)
 
     @property
     def full_name(self) -> str:
@@ -200,12 +200,12 @@ class Definition:
 
         In a transaction or a script, it counts against the limit. A log entry ends early because of it.
         """
-        return self.work + self.work_each * (len(args) - self.words_min)
+        return self.work + self.work_each * (len(args) - self.args_min)
 
     def refuse_length(self, words: int) -> ReplyError:
         """Return the error for a command that has too few or too many words."""
-        if self.arity < 0 and words > self.words_max:
-            return too_many_arguments(self.full_name, self.words_max - 1)
+        if self.arity < 0 and words > self.args_max:
+            return too_many_arguments(self.full_name, self.args_max - 1)
         return wrong_arity(self.full_name)
 
 
@@ -228,7 +228,7 @@ def command(
     level: int = 1,
     work: int = 0,
     work_each: int = 0,
-    together: TogetherFunction | None = None,
+    together: BatchFunction | None = None,
     waits: Waits | None = None,
     counts_words: bool = False,
     documentation: Mapping[str, Any] | None = None,
@@ -251,7 +251,7 @@ def command(
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it can run
             `together`. `python -m tests.overload.costly` measures whether it is enough.
         work_each: What each word beyond the least number adds to it.
-        together: Runs many calls of the command at once: see `TogetherFunction`.
+        together: Runs many calls of the command at once: see `BatchFunction`.
         waits: For commands that wait for a key.
         counts_words: The function refuses a wrong number of words.
         documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).

@@ -18,7 +18,7 @@ from respraft.engine.definition import (
     Definition,
     Kind,
 )
-from respraft.keyspace.system_tables import Texts
+from respraft.keyspace.system_tables import SystemTable
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 
@@ -26,7 +26,7 @@ LASTS_MS: Final = 60_000
 """How long a warning lasts."""
 
 
-def short_node(shortages: Texts, log_time_ms: int) -> bytes | None:
+def full_node(shortages: SystemTable, log_time_ms: int) -> bytes | None:
     """Return a node that has little room now, or None."""
     for node in shortages.names():
         until_ms = shortages.get(node)
@@ -41,7 +41,7 @@ def adds_data(definition: Definition) -> bool:
 
 
 def _refuse(ctx: Context, _args: Args) -> Reply:
-    node = short_node(ctx.scripting.shortages, ctx.log_time_ms) or b"?"
+    node = full_node(ctx.scripting.shortages, ctx.log_time_ms) or b"?"
     raise ReplyError(
         "OOM",
         f"command not allowed: the disk of node {node.decode()} is nearly full. Delete data, or give it more "

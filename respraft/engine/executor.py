@@ -46,19 +46,19 @@ from respraft.engine.budget import (
     WRITE_WORK_MAX,
 )
 from respraft.engine.command_stats import HEAVY_BYTES, HEAVY_ELEMENTS, Meter
-from respraft.engine.context import Context, DeadlineAhead
+from respraft.engine.context import Context, ExpiryAhead
 from respraft.engine.definition import CALLS, INTERNAL, NO_SCRIPT, PUBSUB, Args, Definition, Kind
-from respraft.engine.disk_full import short_node
+from respraft.engine.disk_full import full_node
 from respraft.engine.effects import PLACE_BITS, no_receivers
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, work_of
-from respraft.engine.resolver import Finder
+from respraft.engine.resolver import Resolver
 from respraft.engine.scripting import Scripting
 from respraft.engine.sliced_reads import Unfinished, begin_turn
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import undo
-from respraft.replica.columns import ALIKE_MIN, Columns
+from respraft.replica.columns import UNIFORM_MIN, Columns
 from respraft.resp.errors import ReplyError, not_allowed_inside, too_big
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings, size_of
 from respraft.storage.interface import StorageFailed
@@ -75,7 +75,7 @@ _READS_TOO_LONG: Final = ReplyError(
 )
 
 
-class Execution:
+class Executor:
     """Runs commands on the databases of one keyspace."""
 
     def __init__(
@@ -112,7 +112,7 @@ class Execution:
             flags=NO_SCRIPT | INTERNAL,
             function=self._run_transaction,
         )
-        self._finder = Finder(lookup, keyspace.users, self._transaction)
+        self._finder = Resolver(lookup, keyspace.users, self._transaction)
         self.users = self._finder.users
         self.scripting = self._context.scripting = Scripting(
             keyspace, self._context, self._finder, self.run_inside, meter
@@ -143,11 +143,11 @@ class Execution:
         context = self._context
         context.now_ms = context.log_time_ms = time_ms
         shortages = self._keyspace.shortages
-        self._finder.short = len(shortages) > 0 and short_node(shortages, time_ms) is not None
+        self._finder.short = len(shortages) > 0 and full_node(shortages, time_ms) is not None
         context.entry_work_left, context.entry_bytes_left = ENTRY_WORK_MAX, ENTRY_BYTES_MAX
         self._keyspace.written_bytes = 0
         # Many reads cut the writes into pieces that are too small to run together.
-        together = len(commands) > ALIKE_MIN * len(reads)
+        together = len(commands) > UNIFORM_MIN * len(reads)
         writes = self._find(commands, databases, together=together)
         aims = [database for _, database, _ in reads]
         found = self._find([args for _, _, args in reads], aims, together=False)
@@ -186,7 +186,7 @@ class Execution:
         Returns:
             How many keys have gone or changed.
         """
-        due_ms = self._keyspace.next_deadline()
+        due_ms = self._keyspace.next_expiry()
         if due_ms is None or due_ms > time_ms:
             return 0
         revision = (index + 1 << PLACE_BITS) - 1
@@ -237,7 +237,7 @@ class Execution:
             calls.commands = list(calls.commands)  # They run one by one.
         try:
             return self._run_reads(calls, requests)
-        except DeadlineAhead:
+        except ExpiryAhead:
             return None
         finally:
             context.long_reads = None
@@ -284,7 +284,7 @@ class Execution:
                 replies += answers
                 return position + len(answers)
         stop = min(ends[position], end)
-        if stop - position >= ALIKE_MIN:
+        if stop - position >= UNIFORM_MIN:
             position += self._run_together(calls, revision, position, stop, replies)
         else:
             stop = max(stop, position + 1)
@@ -357,7 +357,7 @@ class Execution:
             ReplyError: Also if the command needs too many bytes. Then the commands that called it fail, too.
         """
         function = definition.function
-        assert function is not None, "`Finder` returns no others"
+        assert function is not None, "`Resolver` returns no others"
         try:
             reply: Reply = function(self._context, args)
         except OverBudget as over:
@@ -459,7 +459,7 @@ class Execution:
             if charges and self.scripting.running:  # Words of scripts are copies, which no client has sent.
                 context.spend_bytes(sum(map(len, args)))
             reply = self._run_charged(definition, args, charges=charges)
-        except (DeadlineAhead, Unfinished, *_NODE_FAILED):
+        except (ExpiryAhead, Unfinished, *_NODE_FAILED):
             raise
         except Exception as error:
             self._undo(mark)
@@ -495,7 +495,7 @@ class Execution:
         while position < count and left >= 0:
             if databases and databases[position] != context.database:
                 context.use(databases[position])
-            if position >= one_by_one and ends[position] - position >= ALIKE_MIN:
+            if position >= one_by_one and ends[position] - position >= UNIFORM_MIN:
                 one_by_one = min(ends[position], position + 1 + left // READ_COMMAND_BYTES)
                 context.revision = 0
                 context.bytes_left = left
@@ -528,7 +528,7 @@ class Execution:
         self._activity.command(definition.name)
         try:
             reply = self._run_charged(definition, args, charges=True)
-        except (DeadlineAhead, Unfinished, *_NODE_FAILED):
+        except (ExpiryAhead, Unfinished, *_NODE_FAILED):
             raise
         except Exception as error:
             reply = self._refusal(definition, error)

@@ -5,7 +5,7 @@ from itertools import chain, islice, takewhile
 from typing import Final
 
 from respraft.engine.budget import BYTES_LEVEL
-from respraft.engine.context import Context, DeadlineAhead
+from respraft.engine.context import Context, ExpiryAhead
 from respraft.keyspace.record import PLACE_BYTES, PLACES, place_of, place_start
 
 RANDOM_KEYS: Final = 16
@@ -59,7 +59,7 @@ def random_key(ctx: Context) -> bytes | None:
 def _all_live(ctx: Context) -> bool:
     """Tell whether no key has expired. Otherwise each key is looked at, and charged."""
     if ctx.level < BYTES_LEVEL:  # As the nodes of earlier releases decide, unless they have just started.
-        return ctx.now_ms < ctx.data.first_deadline
+        return ctx.now_ms < ctx.data.first_expiry
     return not ctx.data.has_due(ctx.now_ms)
 
 
@@ -70,7 +70,7 @@ def _expired_keys(ctx: Context) -> Sequence[bytes] | set[bytes]:
     expired: set[bytes] = set()
     for end, key in ctx.data.ends_to(ctx.now_ms):
         if end > ctx.log_time_ms:
-            raise DeadlineAhead
+            raise ExpiryAhead
         ctx.spend(1)
         expired.add(key)
     return expired

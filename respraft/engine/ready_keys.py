@@ -9,7 +9,7 @@ from respraft.commands.stream_ids import next_id
 from respraft.engine.budget import READ_WORK_MAX
 from respraft.engine.context import Context
 from respraft.engine.definition import Definition
-from respraft.engine.disk_full import adds_data, short_node
+from respraft.engine.disk_full import adds_data, full_node
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
 from respraft.keyspace.record import LIST, type_of
@@ -17,7 +17,7 @@ from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.streams import Stream
 
 
-class Stocks:
+class ReadyKeys:
     """Reads the committed state. An expired key is absent. INFO counts no hits or misses for these reads."""
 
     def __init__(self, keyspace: Keyspace, rng: random.Random) -> None:
@@ -66,7 +66,7 @@ class Stocks:
     def has_no_room_for(self, definition: Definition) -> bool:
         """Tell whether the log refuses a command because the disk of a node is nearly full."""
         now_ms = self._context.log_time_ms
-        return adds_data(definition) and short_node(self._keyspace.shortages, now_ms) is not None
+        return adds_data(definition) and full_node(self._keyspace.shortages, now_ms) is not None
 
     def _reading(self, database: int) -> Context:
         self._context.use(database)

@@ -7,13 +7,13 @@ from respraft.engine.acl_users import AS, Access, Users
 from respraft.engine.batch import MALFORMED, UNKNOWN
 from respraft.engine.definition import Args, Definition
 from respraft.engine.disk_full import NO_ROOM, adds_data
-from respraft.keyspace.system_tables import Texts
+from respraft.keyspace.system_tables import SystemTable
 from respraft.replica.columns import Columns
 
 
-class Finder:
+class Resolver:
     def __init__(
-        self, lookup: Callable[[bytes], Definition | None], texts: Texts, transaction: Definition
+        self, lookup: Callable[[bytes], Definition | None], texts: SystemTable, transaction: Definition
     ) -> None:
         """Find commands of the table, and transactions.
 
@@ -71,6 +71,6 @@ class Finder:
         if definition is None or definition.function is None:
             return UNKNOWN
         # The node that wrote the entry has checked this. If it made a mistake, the others must not stop.
-        if not definition.words_min <= len(args) <= definition.words_max:
+        if not definition.args_min <= len(args) <= definition.args_max:
             return MALFORMED
         return NO_ROOM if self.short and adds_data(definition) else definition

@@ -16,7 +16,7 @@ from respraft.engine.definition import NO_AUTH, NO_SCRIPT, PUBSUB, READONLY, Arg
 from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.documentation import published
 from respraft.engine.numbers import parse_int64
-from respraft.engine.resolver import Finder
+from respraft.engine.resolver import Resolver
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import undo
@@ -123,7 +123,7 @@ class Scripting:
         self,
         keyspace: Keyspace,
         ctx: Context,
-        finder: Finder,
+        finder: Resolver,
         run: Callable[[Definition, Args], Reply],
         meter: Meter,
     ) -> None:
@@ -133,7 +133,7 @@ class Scripting:
             keyspace: Has the scripts, the libraries and the users.
             ctx: The context of all commands.
             finder: Finds the commands of scripts.
-            run: Runs them (`Execution.run_inside`).
+            run: Runs them (`Executor.run_inside`).
             meter: Counts them.
         """
         self.scripts: Final = keyspace.scripts
@@ -365,11 +365,7 @@ class Scripting:
 
     def _call(self, args: Args) -> Reply:
         definition = self._free.get(args[0])
-        if (
-            definition is None
-            or self._checked
-            or not definition.words_min <= len(args) <= definition.words_max
-        ):
+        if definition is None or self._checked or not definition.args_min <= len(args) <= definition.args_max:
             reply = self._call_checked(args)
         else:
             if definition.kind is Kind.WRITE:
@@ -522,7 +518,7 @@ def _published_name(args: Args) -> str:
 
 def _allows(user: User, definition: Definition, args: Args) -> bool:
     """Tell whether a user may run a command. With a wrong number of words, only its name counts."""
-    least = definition.words_min
+    least = definition.args_min
     if len(args) == least or (len(args) > least and definition.arity < 0):
         return user.denial(definition, args) is None
     denial = user.denial(definition, [*args, *[b"0"] * least][:least])

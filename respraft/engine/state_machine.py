@@ -18,8 +18,8 @@ from respraft.engine.budget import WORK_LEVEL
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Definition
 from respraft.engine.effects import no_receivers
-from respraft.engine.executor import Execution
-from respraft.engine.ready_keys import Stocks
+from respraft.engine.executor import Executor
+from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
 from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
@@ -67,7 +67,7 @@ class KeyspaceMachine:
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max
         self._commands = 0  # Of the entry that is being applied.
-        self._run_load = 0.0  # The sum of `Execution.entry_load` since the last commit.
+        self._run_load = 0.0  # The sum of `Executor.entry_load` since the last commit.
         self._wanted_effects = 0
         self._level = 1
         self._receivers: Callable[[int, bytes], int] = no_receivers
@@ -85,8 +85,8 @@ class KeyspaceMachine:
         )
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
-        self._execution = Execution(self._keyspace, self._lookup, self._rng, self.meter)
-        self._stocks = Stocks(self._keyspace, self._rng)
+        self._execution = Executor(self._keyspace, self._lookup, self._rng, self.meter)
+        self._stocks = ReadyKeys(self._keyspace, self._rng)
         self._execution.want_effects(self._wanted_effects)
         self._execution.use_level(self._level)
         self._execution.receivers = self._receivers
@@ -238,7 +238,7 @@ class KeyspaceMachine:
         """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
         return self._execution.scripting.may_only_read(args)
 
-    def stocks(self, log_time_ms: int) -> Stocks:
+    def stocks(self, log_time_ms: int) -> ReadyKeys:
         """Return what tells, by reading, whether blocked clients would find something."""
         self._stocks.begin(log_time_ms)
         return self._stocks
@@ -252,9 +252,9 @@ class KeyspaceMachine:
         """Return whether a node has said that it has little room on its disk (`disk_full.py`)."""
         return b"%d" % node_id in self._keyspace.shortages
 
-    def next_deadline(self) -> int | None:
+    def next_expiry(self) -> int | None:
         """Return the earliest deadline in the keyspace. It may be too early, and is never too late."""
-        return self._keyspace.next_deadline()
+        return self._keyspace.next_expiry()
 
     def sizes(self) -> dict[int, tuple[int, int]]:
         """Return, for each database that is not empty, how many keys it has and how many have a deadline."""

@@ -37,9 +37,9 @@ class CommandTable:
         commands: dict[bytes, Definition] = {}
         subcommands: dict[bytes, dict[bytes, Definition]] = {}
         for definition in definitions:
-            name, _, second_word = definition.name.partition(b"|")
-            family = subcommands.setdefault(name, {}) if second_word else commands
-            if family.setdefault(second_word or name, definition) is not definition:
+            name, _, subcommand_name = definition.name.partition(b"|")
+            family = subcommands.setdefault(name, {}) if subcommand_name else commands
+            if family.setdefault(subcommand_name or name, definition) is not definition:
                 raise ValueError(f"the command {definition.full_name} is defined twice")
         for name, family in subcommands.items():
             container = commands.get(name) or Definition(name=name, arity=-2, kind=Kind.LOCAL)
@@ -57,11 +57,11 @@ class CommandTable:
 
     def named(self, full_name: bytes) -> Definition | None:
         """Return the command or the subcommand (`client|kill`) of that name."""
-        name, separator, second_word = full_name.partition(b"|")
+        name, separator, subcommand_name = full_name.partition(b"|")
         definition = self.lookup(name)
         if definition is None or not separator:
             return definition
-        return definition.subcommands.get(second_word.upper())
+        return definition.subcommands.get(subcommand_name.upper())
 
     def check(self, args: Args) -> Definition | ReplyError:
         """Return the definition of what a client sent, or the error that refuses it.
@@ -79,7 +79,7 @@ class CommandTable:
                 refusal = self._refusal(b"%b|%b" % (definition.name, args[1].upper()))
                 return refusal or unknown_subcommand(definition.name.decode("ascii"), args[1])
             definition = subcommand
-        if definition.words_min <= len(args) <= definition.words_max:
+        if definition.args_min <= len(args) <= definition.args_max:
             level = definition.level
             return definition if level == 1 or self._allows(level) else _not_yet(definition)
         return definition.refuse_length(len(args))

@@ -18,25 +18,25 @@ from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
     EXPIRY,
-    HAS_DEADLINE,
     HAS_REFERENCE,
+    HAS_TTL,
     INLINE_BYTES_MAX,
     NEVER,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     ORDERS,
     PARTS,
     RECORDS,
     STRING,
     VALUES,
     count_key,
-    deadline_of,
     decode_counts,
     encode_counts,
     encode_length,
     encode_record,
     encode_strings,
     end_of_life,
-    index_deadline,
+    expiry_of,
+    index_expiry,
     index_key,
     index_placed,
     index_rows,
@@ -71,12 +71,12 @@ class _Counts:
     def __init__(self, database: "Database") -> None:
         self._database = database
         self._counts = database.count, database.expiring
-        self._first = database.first_entry, database.first_deadline
+        self._first = database.first_entry, database.first_expiry
 
     def undo(self) -> None:
         database = self._database
         database.count, database.expiring = self._counts
-        database.first_entry, database.first_deadline = self._first
+        database.first_entry, database.first_expiry = self._first
 
 
 class _Created:
@@ -114,13 +114,13 @@ class _Cleared:
     def __init__(self, database: "Database") -> None:
         self._database = database
         self._counts = _Counts(database)
-        self._maps = database.records, database.deadlines, database.values
+        self._maps = database.records, database.expiries, database.values
         self._collections = dict(database.collections), database.dropped, database.clears
 
     def undo(self) -> None:
         database = self._database
         database.close_maps()
-        database.records, database.deadlines, database.values = self._maps
+        database.records, database.expiries, database.values = self._maps
         database.collections, database.dropped, database.clears = self._collections
         for rows in database.maps():
             rows.open()
@@ -139,11 +139,11 @@ class Database:
         "clears",
         "collections",
         "count",
-        "deadlines",
         "dropped",
+        "expiries",
         "expiring",
-        "first_deadline",
         "first_entry",
+        "first_expiry",
         "number",
         "on_put",
         "records",
@@ -185,7 +185,7 @@ class Database:
         self.removals = removals
         self.records = self._rows(RECORDS)
         """By key."""
-        self.deadlines = self._rows(EXPIRY)
+        self.expiries = self._rows(EXPIRY)
         """The expiry index."""
         self.values = self._rows(VALUES)
         """Large strings, by number."""
@@ -205,9 +205,9 @@ class Database:
         self.first_entry = b""
         """The expiry index has no key before this one. Iterations begin here: the store needs 50 us for each
         100,000 rows that were deleted in front of the first one."""
-        self.first_deadline = NEVER
+        self.first_expiry = NEVER
         """No deadline is earlier."""
-        self._begin_index_at(next(self.deadlines.keys(), None))
+        self._begin_index_at(next(self.expiries.keys(), None))
 
     # Records.
 
@@ -248,14 +248,14 @@ class Database:
             self._journal.append(_Counts(self))
             self.count += (record is not None) - (old is not None)
         if flags & EXPIRES:
-            self._replace_deadline(key, old, record)
+            self._replace_expiry(key, old, record)
         if old is not None and old[0] & HAS_REFERENCE and not moves:
             reference = reference_of(old)
             if record is None or reference_of(record) != reference:
                 self.drop(reference)
 
     def set_strings(
-        self, keys: list[bytes], values: list[bytes], deadlines: list[int] | None, revisions: Sequence[int]
+        self, keys: list[bytes], values: list[bytes], expiries: list[int] | None, revisions: Sequence[int]
     ) -> None:
         """Set many strings, with the same result as `put` for each of them. This cannot be undone.
 
@@ -265,15 +265,15 @@ class Database:
         Args:
             keys: One for each command.
             values: The new values.
-            deadlines: One for each command, later than now, or NO_DEADLINE. None: no string has one.
+            deadlines: One for each command, later than now, or NO_EXPIRE_TIME. None: no string has one.
             revisions: One for each command.
         """
         self._tally.check_writable()
         mark = len(self._journal)
-        records = encode_strings(revisions, values, deadlines)
+        records = encode_strings(revisions, values, expiries)
         has_large = max(map(len, values)) > INLINE_BYTES_MAX
         if has_large:
-            self._move_large_values(records, values, deadlines, revisions)
+            self._move_large_values(records, values, expiries, revisions)
         self._tally.written_bytes += sum(map(len, records))
         rows = dict(zip(keys, records, strict=True))  # If a key comes twice, the last command wins.
         if has_large and len(rows) < len(keys):
@@ -287,8 +287,8 @@ class Database:
                 flags |= old[0]
         if flags & _SPECIAL:
             self._forget_replaced(rows, before)
-        if deadlines is not None:
-            self._add_deadlines(rows)
+        if expiries is not None:
+            self._add_expiries(rows)
         del self._journal[mark:]
 
     def keys_from(self, place: int) -> Iterator[bytes]:
@@ -298,18 +298,18 @@ class Database:
     # Deadlines.
 
     def has_due(self, time_ms: int) -> bool:
-        """Tell whether a deadline is at or before a time. `first_deadline` alone differs between nodes."""
-        if time_ms < self.first_deadline:
+        """Tell whether a deadline is at or before a time. `first_expiry` alone differs between nodes."""
+        if time_ms < self.first_expiry:
             return False
         return (
-            next(self.deadlines.keys(self.first_entry, index_key(time_ms + 1, b""), held=False), None)
+            next(self.expiries.keys(self.first_entry, index_key(time_ms + 1, b""), held=False), None)
             is not None
         )
 
     def ends_to(self, time_ms: int) -> Iterator[tuple[int, bytes]]:
         """Yield when keys vanish that do so up to a time, and the keys."""
-        for entry, reference in self.deadlines.items(self.first_entry, index_key(time_ms + 1, b"")):
-            end = index_deadline(entry)
+        for entry, reference in self.expiries.items(self.first_entry, index_key(time_ms + 1, b"")):
+            end = index_expiry(entry)
             if reference == PARTS:
                 end = end_of_life(self.records.get(without_place(index_placed(entry))) or b"")
             if end <= time_ms:
@@ -323,13 +323,13 @@ class Database:
         Returns:
             The keys of these records, and keys whose values have expired parts for the caller to remove.
         """
-        entries = list(islice(self.deadlines.items(self.first_entry), keys_max + 1))
-        due = [entry for entry in entries[:keys_max] if index_deadline(entry[0]) <= time_ms]
+        entries = list(islice(self.expiries.items(self.first_entry), keys_max + 1))
+        due = [entry for entry in entries[:keys_max] if index_expiry(entry[0]) <= time_ms]
         deleted = {index_placed(entry): None for entry, reference in due if reference != PARTS}
         keys = list(map(without_place, deleted))
         with_parts = [entry for entry, _ in due if index_placed(entry) not in deleted]
         self.records.delete_many(keys)
-        self.deadlines.delete_many([entry for entry, _ in due if index_placed(entry) in deleted])
+        self.expiries.delete_many([entry for entry, _ in due if index_placed(entry) in deleted])
         for _, reference in due:
             if reference not in (b"", PARTS):
                 self.drop(reference)
@@ -409,7 +409,7 @@ class Database:
         self._journal.append(_Cleared(self))
         self.close_maps()
         self.records = self._rows(RECORDS, clears=True)
-        self.deadlines = self._rows(EXPIRY, clears=True)
+        self.expiries = self._rows(EXPIRY, clears=True)
         self.values = self._rows(VALUES, clears=True)
         self.dropped = {}
         self.clears = True
@@ -418,11 +418,11 @@ class Database:
 
     def maps(self) -> list[Rows]:
         """Return all open maps."""
-        return [self.records, self.deadlines, self.values, *self.collections.values()]
+        return [self.records, self.expiries, self.values, *self.collections.values()]
 
     def close_maps(self) -> None:
         """Close all maps, as others come in their place."""
-        for rows in (self.records, self.deadlines, self.values):
+        for rows in (self.records, self.expiries, self.values):
             rows.close()
         for prefix in list(self.collections):
             self._close_collection(prefix)
@@ -466,26 +466,26 @@ class Database:
             rows.close()
         return rows
 
-    def _replace_deadline(self, key: bytes, old: bytes | None, record: bytes | None) -> None:
+    def _replace_expiry(self, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Keep the expiry index exact when a record changes."""
         placed_key = placed(key)
         before = index_rows(placed_key, old)
         after = index_rows(placed_key, record)
         for entry in before.keys() - after.keys():
-            self.deadlines.delete(entry)
+            self.expiries.delete(entry)
         for entry, reference in after.items():
             if entry not in before:
-                self.deadlines.put(entry, reference, new=True)
+                self.expiries.put(entry, reference, new=True)
                 self._index_begins_before(entry)
             elif reference != before[entry]:
-                self.deadlines.put(entry, reference)
-        if old is not None and old[0] & HAS_DEADLINE:
+                self.expiries.put(entry, reference)
+        if old is not None and old[0] & HAS_TTL:
             self.expiring -= 1
-        if record is not None and record[0] & HAS_DEADLINE:
+        if record is not None and record[0] & HAS_TTL:
             self.expiring += 1
 
     def _move_large_values(
-        self, records: list[bytes], values: list[bytes], deadlines: list[int] | None, revisions: Sequence[int]
+        self, records: list[bytes], values: list[bytes], expiries: list[int] | None, revisions: Sequence[int]
     ) -> None:
         """Put large values into rows of their own, and references into their records."""
         numbers: list[bytes] = []
@@ -493,9 +493,9 @@ class Database:
         for place, value in enumerate(values):
             if len(value) > INLINE_BYTES_MAX:
                 reference = refer(VALUES, self._next_number())
-                deadline = NO_DEADLINE if deadlines is None else deadlines[place]
+                expire_at = NO_EXPIRE_TIME if expiries is None else expiries[place]
                 records[place] = encode_record(
-                    STRING, deadline, revisions[place], encode_length(len(value)), reference
+                    STRING, expire_at, revisions[place], encode_length(len(value)), reference
                 )
                 numbers.append(reference[1:])
                 large.append(value)
@@ -519,27 +519,27 @@ class Database:
             if old is not None and old[0] & _SPECIAL:
                 if old[0] & EXPIRES:
                     entries += index_rows(placed(key), old)
-                    self.expiring -= old[0] & HAS_DEADLINE != 0
+                    self.expiring -= old[0] & HAS_TTL != 0
                 if old[0] & HAS_REFERENCE:
                     self.drop(reference_of(old))
         if entries:
-            self.deadlines.delete_many(entries)
+            self.expiries.delete_many(entries)
 
-    def _add_deadlines(self, rows: dict[bytes, bytes]) -> None:
-        expiring = [(key, record) for key, record in rows.items() if record[0] & HAS_DEADLINE]
+    def _add_expiries(self, rows: dict[bytes, bytes]) -> None:
+        expiring = [(key, record) for key, record in rows.items() if record[0] & HAS_TTL]
         if not expiring:
             return
-        entries = [index_key(deadline_of(record), placed(key)) for key, record in expiring]
-        self.deadlines.create_many(entries, [reference_of(record) for _, record in expiring])
+        entries = [index_key(expiry_of(record), placed(key)) for key, record in expiring]
+        self.expiries.create_many(entries, [reference_of(record) for _, record in expiring])
         self.expiring += len(entries)
         self._index_begins_before(min(entries))
 
     def _index_begins_before(self, entry: bytes) -> None:
-        if entry < self.first_entry or self.first_deadline == NEVER:
+        if entry < self.first_entry or self.first_expiry == NEVER:
             self._begin_index_at(entry)
 
     def _begin_index_at(self, entry: bytes | None) -> None:
         if entry is None:
-            self.first_entry, self.first_deadline = b"", NEVER
+            self.first_entry, self.first_expiry = b"", NEVER
         else:
-            self.first_entry, self.first_deadline = entry, index_deadline(entry)
+            self.first_entry, self.first_expiry = entry, index_expiry(entry)

@@ -32,8 +32,8 @@ from respraft.keyspace.keyspace import META_NUMBER
 from respraft.keyspace.record import (
     DATABASES,
     EXPIRY,
-    HAS_DEADLINE,
     HAS_REFERENCE,
+    HAS_TTL,
     INLINE_BYTES_MAX,
     META,
     RECORDS,
@@ -122,15 +122,15 @@ def _convert(store: StateStore) -> None:
     store.flush()
 
 
-def string_record(key: bytes, deadline: int, revision: int, value: bytes) -> bytes:
+def string_record(key: bytes, expire_at: int, revision: int, value: bytes) -> bytes:
     """Return the record of a string of the first release. If it has a reference, the caller stores the value
     there."""
     if len(value) <= INLINE_BYTES_MAX:
-        return encode_record(STRING, deadline, revision, value)
+        return encode_record(STRING, expire_at, revision, value)
     number = int.from_bytes(blake2b(key, digest_size=8).digest(), "big") | _HASHED
     if _is_placed(refer(VALUES, number)[1:]):
         number ^= 1  # The row would pass for an old one.
-    return encode_record(STRING, deadline, revision, encode_length(len(value)), refer(VALUES, number))
+    return encode_record(STRING, expire_at, revision, encode_length(len(value)), refer(VALUES, number))
 
 
 def _is_before_conversion(store: StateStore) -> bool:
@@ -196,7 +196,7 @@ def _records(store: StateStore, database: int, counter: int) -> Iterator[_Change
         if _lacks_value(stored) and _is_old_value(placed_key, counter):
             value = store.get(values + placed_key) or b""
             head = decode_record(stored)
-            record = string_record(without_place(placed_key), head.deadline, head.revision, value)
+            record = string_record(without_place(placed_key), head.expire_at, head.revision, value)
             if record != stored:
                 change = {key: record, values + placed_key: None}
             if reference := reference_of(record):
@@ -207,7 +207,7 @@ def _records(store: StateStore, database: int, counter: int) -> Iterator[_Change
         if change:
             yield change
         count += 1
-        expiring += record[0] & HAS_DEADLINE != 0
+        expiring += record[0] & HAS_TTL != 0
     if store.get(count_key(database)) != encode_counts(count, expiring):
         yield {count_key(database): encode_counts(count, expiring)}
 
@@ -218,7 +218,7 @@ def _lacks_value(stored: bytes) -> bool:
     A head does. So does an empty string with a TTL, because that is what EXPIRE of 0.1.0 and 0.2.0 makes of
     a head. Any other record was written over the head, and stays.
     """
-    if not stored[0] & (HAS_REFERENCE | HAS_DEADLINE):
+    if not stored[0] & (HAS_REFERENCE | HAS_TTL):
         return False
     record = decode_record(stored)
     return record.type == STRING and not record.reference and not record.value

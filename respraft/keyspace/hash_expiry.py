@@ -14,11 +14,11 @@ from itertools import islice
 from typing import Final
 
 from respraft.keyspace.ranks import Ranks
-from respraft.keyspace.record import NEVER, NO_DEADLINE
+from respraft.keyspace.record import NEVER, NO_EXPIRE_TIME
 from respraft.keyspace.rows import Rows
 
 HEAD_BYTES: Final = 24
-"""Length of `FieldDeadlines.head`."""
+"""Length of `FieldExpiry.head`."""
 
 _BY_FIELD: Final = b"d"
 _RANKS: Final = b"s"
@@ -28,7 +28,7 @@ _head: Final = struct.Struct(">QQQ")
 _long: Final = struct.Struct(">Q").pack
 
 
-class FieldDeadlines:
+class FieldExpiry:
     __slots__ = ("_ranks", "_rows", "count", "first", "last")
 
     def __init__(self, rows: Rows, head: bytes = b"") -> None:
@@ -52,18 +52,18 @@ class FieldDeadlines:
         return _head.pack(self.count, self.first, self.last)
 
     def get(self, field: bytes) -> int:
-        """Return the deadline of a field, or NO_DEADLINE."""
-        deadline = self._rows.get(_BY_FIELD + field) if self.count else None
-        return NO_DEADLINE if deadline is None else int.from_bytes(deadline, "big")
+        """Return the deadline of a field, or NO_EXPIRE_TIME."""
+        expire_at = self._rows.get(_BY_FIELD + field) if self.count else None
+        return NO_EXPIRE_TIME if expire_at is None else int.from_bytes(expire_at, "big")
 
-    def set(self, field: bytes, deadline: int) -> None:
-        """Give a field a deadline, or take it away with NO_DEADLINE."""
+    def set(self, field: bytes, expire_at: int) -> None:
+        """Give a field a deadline, or take it away with NO_EXPIRE_TIME."""
         old = self.get(field)
-        if old == deadline:
+        if old == expire_at:
             return
-        if deadline:
-            self._rows.put(_BY_FIELD + field, _long(deadline), new=not old)
-            self._add(deadline, _BY_TIME + _long(deadline) + field)
+        if expire_at:
+            self._rows.put(_BY_FIELD + field, _long(expire_at), new=not old)
+            self._add(expire_at, _BY_TIME + _long(expire_at) + field)
         else:
             self._rows.delete(_BY_FIELD + field)
         if old:
@@ -84,28 +84,28 @@ class FieldDeadlines:
         keys = self._rows.keys(_BY_TIME + _long(self.first), _BY_TIME + _long(time_ms + 1))
         return [key[9:] for key in islice(keys, most)]
 
-    def _add(self, deadline: int, key: bytes) -> None:
+    def _add(self, expire_at: int, key: bytes) -> None:
         self._rows.put(key, b"", new=True)
         if self.count:
             self._ranks.add(key)
-            self.first = min(self.first, deadline)
-            self.last = max(self.last, deadline)
+            self.first = min(self.first, expire_at)
+            self.last = max(self.last, expire_at)
         else:
             self._ranks.create([key])
-            self.first = self.last = deadline
+            self.first = self.last = expire_at
         self.count += 1
 
-    def _remove(self, deadline: int, key: bytes) -> None:
+    def _remove(self, expire_at: int, key: bytes) -> None:
         self._rows.delete(key)
         self._ranks.discard(key)
         self.count -= 1
         if not self.count:
             self.first = self.last = NEVER
             return
-        if deadline == self.first:
-            self.first = self._deadline_at(0)
-        if deadline == self.last:
-            self.last = self._deadline_at(self.count - 1)
+        if expire_at == self.first:
+            self.first = self._expiry_at(0)
+        if expire_at == self.last:
+            self.last = self._expiry_at(self.count - 1)
 
-    def _deadline_at(self, position: int) -> int:
+    def _expiry_at(self, position: int) -> int:
         return int.from_bytes(self._ranks.key_at(position)[1:9], "big")

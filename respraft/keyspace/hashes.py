@@ -19,14 +19,14 @@ from typing import ClassVar, Final
 
 from respraft.keyspace import packed_pairs
 from respraft.keyspace.database import Database
-from respraft.keyspace.hash_expiry import FieldDeadlines
-from respraft.keyspace.member_rows import HEAD_BYTES, Elements
+from respraft.keyspace.hash_expiry import FieldExpiry
+from respraft.keyspace.member_rows import HEAD_BYTES, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, EMPTY, PAIR_BYTES
 from respraft.keyspace.record import (
     ELEMENTS,
     HASH,
     NEVER,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     PARTS_EXPIRE,
     PLACE_BYTES,
     decode_record,
@@ -47,7 +47,7 @@ PACKED_AGAIN_MAX: Final = 32
 _HASHTABLE: Final = 1
 """Flag: Redis would not keep the hash as a listpack. It stays."""
 
-_DEADLINE_BYTES: Final = 8
+_EXPIRY_BYTES: Final = 8
 _TIMES_END: Final = 17
 
 _times: Final = struct.Struct(">BQQ")
@@ -59,13 +59,13 @@ class Hash:
 
     __slots__ = (
         "_database",
-        "_deadlines",
         "_elements",
+        "_expiries",
         "_flags",
         "_now_ms",
         "_packed",
         "collection",
-        "first_deadline",
+        "first_expiry",
         "lost_fields",
         "record",
     )
@@ -82,7 +82,7 @@ class Hash:
         self.collection = collection
         """The number of its rows; 0 while the record has everything."""
         self.record: bytes | None = None
-        self.first_deadline = NEVER
+        self.first_expiry = NEVER
         """When the next field expires."""
         self.lost_fields = False
         """True: a change has removed fields because they had expired. The keyspace will not find them."""
@@ -95,7 +95,7 @@ class Hash:
         self._flags = flags & _HASHTABLE
         start = 1
         if flags & PARTS_EXPIRE:
-            self.first_deadline = _times.unpack_from(value)[1]
+            self.first_expiry = _times.unpack_from(value)[1]
             start = _TIMES_END
         if collection:
             self._open_rows(value[start : start + HEAD_BYTES], value[start + HEAD_BYTES :])
@@ -106,19 +106,19 @@ class Hash:
     def value(self) -> bytes:
         """Return what the record must have. Every change of the hash changes this."""
         content = self._elements.head() if self.collection else self._packed
-        if self.first_deadline == NEVER:
+        if self.first_expiry == NEVER:
             return bytes((self._flags,)) + content
         if self.collection:
-            content += self._deadlines.head()
-            end = self._deadlines.last if self._deadlines.count == self._elements.count else NEVER
+            content += self._expiries.head()
+            end = self._expiries.last if self._expiries.count == self._elements.count else NEVER
         else:
-            deadlines = self._packed_deadlines()
-            end = max(deadlines.values()) if len(deadlines) == self._packed[0] else NEVER
-        return _times.pack(self._flags | PARTS_EXPIRE, self.first_deadline, end) + content
+            expiries = self._packed_expiries()
+            end = max(expiries.values()) if len(expiries) == self._packed[0] else NEVER
+        return _times.pack(self._flags | PARTS_EXPIRE, self.first_expiry, end) + content
 
     def __len__(self) -> int:
         if self.collection:
-            return self._elements.count - self._deadlines.due(self._now_ms)
+            return self._elements.count - self._expiries.due(self._now_ms)
         return self._packed[0]
 
     @property
@@ -131,7 +131,7 @@ class Hash:
         """Return what OBJECT ENCODING answers."""
         if self._flags == _HASHTABLE:
             return b"hashtable"
-        return b"listpack" if self.first_deadline == NEVER else b"listpackex"
+        return b"listpack" if self.first_expiry == NEVER else b"listpackex"
 
     @property
     def size(self) -> int:
@@ -153,11 +153,11 @@ class Hash:
         if at == ABSENT:
             return None
         value = packed_pairs.value_at(self._packed, at)
-        return value if self.first_deadline == NEVER else value[_DEADLINE_BYTES:]
+        return value if self.first_expiry == NEVER else value[_EXPIRY_BYTES:]
 
     def get_many(self, fields: list[bytes]) -> list[bytes | None]:
         """Return the value of each field, in order."""
-        if self.collection and self.first_deadline > self._now_ms:
+        if self.collection and self.first_expiry > self._now_ms:
             return self._elements.get_many(fields)
         return [self.hold(field) for field in fields]
 
@@ -167,12 +167,12 @@ class Hash:
         self._database.budget.hold(0 if value is None else len(value))
         return value
 
-    def put(self, field: bytes, value: bytes, *, keep_deadline: bool = False) -> bool:
+    def put(self, field: bytes, value: bytes, *, keep_ttl: bool = False) -> bool:
         """Add a field or change its value; return whether it is new. Its deadline goes, unless it is kept."""
         if self.collection:
-            new = self._put_row(field, value, keep_deadline=keep_deadline)
+            new = self._put_row(field, value, keep_ttl=keep_ttl)
         else:
-            new = self._put_packed(field, value, keep_deadline=keep_deadline)
+            new = self._put_packed(field, value, keep_ttl=keep_ttl)
         self._choose_encoding(max(len(field), len(value)))
         return new
 
@@ -181,7 +181,7 @@ class Hash:
         new."""
         new = 0
         for at in range(0, len(words), 2):
-            if self.collection and self.first_deadline == NEVER and at + 2 < len(words):
+            if self.collection and self.first_expiry == NEVER and at + 2 < len(words):
                 new += self._elements.put_many(dict(zip(words[at::2], words[at + 1 :: 2], strict=True)))
                 self._choose_encoding(max(map(len, words[at:])))
                 break
@@ -193,19 +193,19 @@ class Hash:
         if self.collection:
             if self._is_hidden(field) or self._elements.remove(field) is None:
                 return False
-            self._set_row_deadline(placed(field), NO_DEADLINE)
+            self._set_row_expiry(placed(field), NO_EXPIRE_TIME)
             self._shrink()
             return True
         at = packed_pairs.find(self._packed, field)
         if at == ABSENT:
             return False
-        if self.first_deadline == NEVER:
+        if self.first_expiry == NEVER:
             self._packed = packed_pairs.remove(self._packed, at)
         else:
-            fields, deadlines = dict(self.items()), self._packed_deadlines()
+            fields, expiries = dict(self.items()), self._packed_expiries()
             del fields[field]
-            deadlines.pop(field, None)
-            self._fill(fields, deadlines)
+            expiries.pop(field, None)
+            self._fill(fields, expiries)
         return True
 
     # All fields.
@@ -222,8 +222,8 @@ class Hash:
         if self.collection:
             return [word for item in self.items() for word in item]
         words = packed_pairs.words(self._packed)
-        if self.first_deadline != NEVER:
-            words[1::2] = [value[_DEADLINE_BYTES:] for value in words[1::2]]
+        if self.first_expiry != NEVER:
+            words[1::2] = [value[_EXPIRY_BYTES:] for value in words[1::2]]
         return words
 
     @property
@@ -254,45 +254,45 @@ class Hash:
 
     # Deadlines of fields.
 
-    def deadline(self, field: bytes) -> int:
-        """Return the deadline of a field that is there, or NO_DEADLINE."""
-        if self.first_deadline == NEVER:
-            return NO_DEADLINE
+    def expire_at(self, field: bytes) -> int:
+        """Return the deadline of a field that is there, or NO_EXPIRE_TIME."""
+        if self.first_expiry == NEVER:
+            return NO_EXPIRE_TIME
         if self.collection:
-            return self._deadlines.get(placed(field))
+            return self._expiries.get(placed(field))
         at = packed_pairs.find(self._packed, field)
-        return int.from_bytes(packed_pairs.value_at(self._packed, at)[:_DEADLINE_BYTES], "big")
+        return int.from_bytes(packed_pairs.value_at(self._packed, at)[:_EXPIRY_BYTES], "big")
 
-    def set_deadline(self, field: bytes, deadline: int) -> None:
-        """Give a field that is there a deadline; NO_DEADLINE takes it away."""
+    def set_expiry(self, field: bytes, expire_at: int) -> None:
+        """Give a field that is there a deadline; NO_EXPIRE_TIME takes it away."""
         if self.collection:
-            self._set_row_deadline(placed(field), deadline)
+            self._set_row_expiry(placed(field), expire_at)
             return
-        before = self.deadline(field)
-        if before == deadline:
+        before = self.expire_at(field)
+        if before == expire_at:
             return
-        if deadline and self.first_deadline != NEVER:  # Each value has room for a deadline.
+        if expire_at and self.first_expiry != NEVER:  # Each value has room for a deadline.
             at = packed_pairs.find(self._packed, field)
-            self._packed = packed_pairs.replace_start(self._packed, at, _long(deadline))
-            if deadline < self.first_deadline:
-                self.first_deadline = deadline
-            elif before == self.first_deadline:
-                self.first_deadline = min(self._packed_deadlines().values())
+            self._packed = packed_pairs.replace_start(self._packed, at, _long(expire_at))
+            if expire_at < self.first_expiry:
+                self.first_expiry = expire_at
+            elif before == self.first_expiry:
+                self.first_expiry = min(self._packed_expiries().values())
             return
-        deadlines = self._packed_deadlines()
-        if deadline:
-            deadlines[field] = deadline
+        expiries = self._packed_expiries()
+        if expire_at:
+            expiries[field] = expire_at
         else:
-            del deadlines[field]
-        self._fill(dict(self.items()), deadlines)
+            del expiries[field]
+        self._fill(dict(self.items()), expiries)
 
     def hide(self, now_ms: int) -> None:
         """Hide all fields whose deadline is at or before a time."""
         self._now_ms = now_ms
-        if self.first_deadline <= now_ms and not self.collection:
-            deadlines = self._packed_deadlines()
-            fields = {field: value for field, value in self.items() if deadlines.get(field, NEVER) > now_ms}
-            self._fill(fields, {field: deadlines[field] for field in fields if field in deadlines})
+        if self.first_expiry <= now_ms and not self.collection:
+            expiries = self._packed_expiries()
+            fields = {field: value for field, value in self.items() if expiries.get(field, NEVER) > now_ms}
+            self._fill(fields, {field: expiries[field] for field in fields if field in expiries})
             self.lost_fields = True
 
     def remove_expired(self, now_ms: int, most: int) -> int:
@@ -300,9 +300,9 @@ class Hash:
         before = self.places
         self.hide(now_ms)
         if self.collection:
-            for field in self._deadlines.due_fields(now_ms, most):
+            for field in self._expiries.due_fields(now_ms, most):
                 self._elements.remove(field[PLACE_BYTES:])
-                self._set_row_deadline(field, NO_DEADLINE)
+                self._set_row_expiry(field, NO_EXPIRE_TIME)
             self._shrink()
         return before - self.places
 
@@ -314,85 +314,87 @@ class Hash:
 
     # Packed.
 
-    def _put_packed(self, field: bytes, value: bytes, *, keep_deadline: bool) -> bool:
+    def _put_packed(self, field: bytes, value: bytes, *, keep_ttl: bool) -> bool:
         old = self._packed
         at = packed_pairs.find(old, field)
         fits = len(old) + PAIR_BYTES + len(field) + len(value) <= PACKED_BYTES_MAX
-        if self.first_deadline == NEVER and fits and (at != ABSENT or old[0] < PACKED_FIELDS_MAX):
+        if self.first_expiry == NEVER and fits and (at != ABSENT or old[0] < PACKED_FIELDS_MAX):
             if at == ABSENT:
                 self._packed = packed_pairs.append(old, field, value)
             else:
                 self._packed = packed_pairs.replace(old, at, value)
         else:
-            fields, deadlines = dict(self.items()), self._packed_deadlines()
+            fields, expiries = dict(self.items()), self._packed_expiries()
             fields[field] = value
-            if not keep_deadline:
-                deadlines.pop(field, None)
-            self._fill(fields, deadlines)
+            if not keep_ttl:
+                expiries.pop(field, None)
+            self._fill(fields, expiries)
         return at == ABSENT
 
-    def _packed_deadlines(self) -> dict[bytes, int]:
+    def _packed_expiries(self) -> dict[bytes, int]:
         """Return the fields that have a deadline."""
-        if self.first_deadline == NEVER:
+        if self.first_expiry == NEVER:
             return {}
         words = packed_pairs.words(self._packed)
-        deadlines = {
-            field: int.from_bytes(value[:_DEADLINE_BYTES], "big")
+        expiries = {
+            field: int.from_bytes(value[:_EXPIRY_BYTES], "big")
             for field, value in zip(words[::2], words[1::2], strict=True)
         }
-        return {field: deadline for field, deadline in deadlines.items() if deadline}
+        return {field: expire_at for field, expire_at in expiries.items() if expire_at}
 
-    def _fill(self, fields: dict[bytes, bytes], deadlines: dict[bytes, int]) -> None:
+    def _fill(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
         """Replace everything, packed if it is small enough."""
-        self.first_deadline = min(deadlines.values(), default=NEVER)
+        self.first_expiry = min(expiries.values(), default=NEVER)
         size = sum(map(len, fields)) + sum(map(len, fields.values()))
-        each = PAIR_BYTES + (_DEADLINE_BYTES if deadlines else 0)
+        each = PAIR_BYTES + (_EXPIRY_BYTES if expiries else 0)
         if len(fields) <= PACKED_FIELDS_MAX and size + each * len(fields) < PACKED_BYTES_MAX:
             self.collection = 0
             pairs = list(fields.items())
-            if deadlines:
-                pairs = [(field, _long(deadlines.get(field, NO_DEADLINE)) + value) for field, value in pairs]
+            if expiries:
+                pairs = [
+                    (field, _long(expiries.get(field, NO_EXPIRE_TIME)) + value) for field, value in pairs
+                ]
             self._packed = packed_pairs.pack(pairs)
             return
         self.collection = self._database.create()
         self._open_rows(b"", b"")
         self._elements.fill(list(fields.items()))
-        for field, deadline in deadlines.items():
-            self._deadlines.set(placed(field), deadline)
+        for field, expire_at in expiries.items():
+            self._expiries.set(placed(field), expire_at)
 
     # In rows.
 
-    def _open_rows(self, elements: bytes, deadlines: bytes) -> None:
-        self._elements = Elements(self._database, self.collection, elements)
-        self._deadlines = FieldDeadlines(self._database.orders(self.collection), deadlines)
+    def _open_rows(self, elements: bytes, expiries: bytes) -> None:
+        self._elements = MemberRows(self._database, self.collection, elements)
+        self._expiries = FieldExpiry(self._database.orders(self.collection), expiries)
 
-    def _put_row(self, field: bytes, value: bytes, *, keep_deadline: bool) -> bool:
+    def _put_row(self, field: bytes, value: bytes, *, keep_ttl: bool) -> bool:
         hidden = self._is_hidden(field)
         self.lost_fields |= hidden
-        if self.first_deadline != NEVER and (hidden or not keep_deadline):
-            self._set_row_deadline(placed(field), NO_DEADLINE)
+        if self.first_expiry != NEVER and (hidden or not keep_ttl):
+            self._set_row_expiry(placed(field), NO_EXPIRE_TIME)
         return self._elements.put(field, value) is None or hidden
 
-    def _set_row_deadline(self, field: bytes, deadline: int) -> None:
-        self._deadlines.set(field, deadline)
-        self.first_deadline = self._deadlines.first
+    def _set_row_expiry(self, field: bytes, expire_at: int) -> None:
+        self._expiries.set(field, expire_at)
+        self.first_expiry = self._expiries.first
 
     def _shrink(self) -> None:
         """Move a hash that has become small back into its record."""
         if self._elements.count <= PACKED_AGAIN_MAX and self._elements.size <= PACKED_BYTES_MAX // 4:
             fields = dict(self.items())
             self.lost_fields |= len(fields) < self._elements.count
-            deadlines = {field: self._deadlines.get(placed(field)) for field in fields}
-            self._fill(fields, {field: deadline for field, deadline in deadlines.items() if deadline})
+            expiries = {field: self._expiries.get(placed(field)) for field in fields}
+            self._fill(fields, {field: expire_at for field, expire_at in expiries.items() if expire_at})
 
     def _is_hidden(self, field: bytes) -> bool:
         """Tell whether a field has expired and is still there."""
-        if self.first_deadline > self._now_ms:
+        if self.first_expiry > self._now_ms:
             return False
-        return NO_DEADLINE < self._deadlines.get(placed(field)) <= self._now_ms
+        return NO_EXPIRE_TIME < self._expiries.get(placed(field)) <= self._now_ms
 
     def _shown(self, items: Iterable[tuple[bytes, bytes]]) -> Iterable[tuple[bytes, bytes]]:
-        if self.first_deadline > self._now_ms:
+        if self.first_expiry > self._now_ms:
             return items
         return [item for item in items if not self._is_hidden(item[0])]
 
@@ -419,5 +421,5 @@ def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision
         database.put(key, None, stored)
     else:
         reference = refer(ELEMENTS, fields.collection) if fields.collection else b""
-        database.put(key, encode_record(HASH, record.deadline, revision, fields.value, reference), stored)
+        database.put(key, encode_record(HASH, record.expire_at, revision, fields.value, reference), stored)
     return removed

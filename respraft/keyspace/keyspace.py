@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 from respraft.keyspace.budget import PINNED_BYTES_MAX, Budget
 from respraft.keyspace.database import Database
 from respraft.keyspace.hashes import remove_expired_fields
-from respraft.keyspace.once_replies import Executed
+from respraft.keyspace.once_replies import OnceReplies
 from respraft.keyspace.record import (
     DATABASES,
     ELEMENTS,
@@ -36,8 +36,8 @@ from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
-from respraft.keyspace.system_tables import Texts
-from respraft.keyspace.write_buffer import Changes, StoreWrite
+from respraft.keyspace.system_tables import SystemTable
+from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.state_batches import Block, Step, let_go
 from respraft.storage.state_interface import END, StateStore
 
@@ -134,13 +134,13 @@ class Keyspace:
         swaps = self.meta(META_SWAPS) or bytes(8 * DATABASES)
         self.swap_revisions = [int.from_bytes(swaps[at : at + 8], "big") for at in range(0, len(swaps), 8)]
         """For each of these numbers the revision of its last SWAPDB, or 0."""
-        self.executed = Executed(self._by_number[EXECUTED_REQUESTS])
+        self.executed = OnceReplies(self._by_number[EXECUTED_REQUESTS])
         self.scripts = Scripts(self._by_number[SCRIPTS])
-        self.libraries = Texts(self._by_number[LIBRARIES])
+        self.libraries = SystemTable(self._by_number[LIBRARIES])
         """Libraries of functions, by name."""
-        self.users = Texts(self._by_number[USERS])
+        self.users = SystemTable(self._by_number[USERS])
         """Access rules, by the name of the user."""
-        self.shortages = Texts(self._by_number[SHORTAGES])
+        self.shortages = SystemTable(self._by_number[SHORTAGES])
         """Nodes whose disk is nearly full, by their id."""
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
@@ -169,7 +169,7 @@ class Keyspace:
         """
         expired = [Expired([], [], []) for _ in self.databases]
         for database, part in zip(self.databases, expired, strict=True):
-            if database.first_deadline <= time_ms and most > 0:
+            if database.first_expiry <= time_ms and most > 0:
                 self._uncommitted = True
                 keys, hashes = database.expire(time_ms, most)
                 for key in keys:  # Their records were not read, so their revisions are not known.
@@ -224,9 +224,9 @@ class Keyspace:
         value = self._meta.get(key)
         return self._store.get(META + key) if value is None else value
 
-    def next_deadline(self) -> int | None:
+    def next_expiry(self) -> int | None:
         """Return the earliest deadline. It may be too early, and is never too late."""
-        first = min([database.first_deadline for database in self.databases])
+        first = min([database.first_expiry for database in self.databases])
         return None if first == NEVER else first
 
     def sizes(self) -> dict[int, tuple[int, int]]:
@@ -379,12 +379,12 @@ def _range(prefix: bytes) -> tuple[bytes, bytes]:
 def _step(
     store: StateStore,
     besides: dict[bytes, bytes | None],
-    parts: list[tuple[bytes, Changes]],
+    parts: list[tuple[bytes, WriteBuffer]],
     cleared: list[tuple[bytes, bytes]],
     dropped: list[bytes],
     large: list[tuple[bytes, bytes]],
     size: int,
-    done: list[Changes],
+    done: list[WriteBuffer],
 ) -> Step:
     """Return what is to be written, and free the memory of earlier changes. This runs on the store's
     thread."""
@@ -408,7 +408,7 @@ def _step(
 
 
 def _blocks(
-    besides: dict[bytes, bytes | None], parts: list[tuple[bytes, Changes]], deleted: list[bytes]
+    besides: dict[bytes, bytes | None], parts: list[tuple[bytes, WriteBuffer]], deleted: list[bytes]
 ) -> Iterator[Block]:
     yield list(besides), list(besides.values())
     for start in range(0, len(deleted), ROWS_AT_ONCE):

@@ -22,7 +22,7 @@ from respraft.keyspace import list_chunks
 from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.database import Database
 from respraft.keyspace.list_chunks import LENGTH_BYTES
-from respraft.keyspace.rank_index import Counts, Place
+from respraft.keyspace.rank_index import Place, RankIndex
 from respraft.keyspace.record import LIST
 
 CHUNK_ELEMENTS_MAX: Final = 128
@@ -245,7 +245,7 @@ class List:
 
     def _open_rows(self) -> None:
         self._rows = self._database.rows(self.collection)
-        self._counts = Counts(self._database.orders(self.collection), b"")
+        self._counts = RankIndex(self._database.orders(self.collection), b"")
 
     def _chunk(self, name: bytes) -> bytes:
         chunk = self._rows.get(name)

@@ -17,7 +17,7 @@ from respraft.keyspace.record import PLACE_BYTES, PLACES, all_placed, place_of, 
 from respraft.keyspace.rows import Rows
 
 HEAD_BYTES: Final = 16
-"""Length of `Elements.head`."""
+"""Length of `MemberRows.head`."""
 
 _GET_COST: Final = 4
 """To get a row takes as long as to pass over so many rows in an iteration."""
@@ -33,7 +33,7 @@ _RANKS: Final = b"r"
 _head: Final = struct.Struct(">QQ")
 
 
-class Elements:
+class MemberRows:
     """The names that come in and go out have no place in front."""
 
     __slots__ = ("_ranks", "_rows", "count", "size")

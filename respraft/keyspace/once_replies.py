@@ -21,7 +21,7 @@ and replies are short."""
 _SEQUENCE_BYTES: Final = 8
 
 
-class Executed:
+class OnceReplies:
     """A request is known by its client and its sequence: 1, 2, 3 and so on."""
 
     def __init__(self, data: Database, generation_bytes_max: int = GENERATION_BYTES_MAX) -> None:

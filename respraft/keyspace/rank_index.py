@@ -40,7 +40,7 @@ Place: TypeAlias = tuple[int, int]
 sequence may move it."""
 
 
-class Counts:
+class RankIndex:
     __slots__ = ("_prefix", "_rows")
 
     def __init__(self, rows: Rows, prefix: bytes) -> None:

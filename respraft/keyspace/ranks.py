@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from respraft.keyspace.rank_index import Counts, Place
+from respraft.keyspace.rank_index import Place, RankIndex
 from respraft.keyspace.rows import Rows
 
 PART_ROWS: Final = 96
@@ -45,7 +45,7 @@ class Ranks:
                 all other keys must be greater.
         """
         self._rows = rows
-        self._counts = Counts(counts, prefix)
+        self._counts = RankIndex(counts, prefix)
 
     def create(self, keys: list[bytes]) -> None:
         """Begin to count. `keys` are those of all rows, in order, and there is at least one."""

@@ -51,12 +51,12 @@ SORTED_SET: Final = 5
 STREAM: Final = 6
 """Types of records."""
 
-NO_DEADLINE: Final = 0
+NO_EXPIRE_TIME: Final = 0
 
 NEVER: Final = (1 << 64) - 1
 """Later than any deadline."""
 
-HAS_DEADLINE: Final = 0x80
+HAS_TTL: Final = 0x80
 """Bit of a record's first byte: a deadline follows."""
 
 HAS_REFERENCE: Final = 0x40
@@ -69,7 +69,7 @@ PARTS_EXPIRE: Final = 0x20
 PARTS: Final = b"p"
 """What the expiry index has for a key whose value has parts that expire, in place of a reference."""
 
-EXPIRES: Final = HAS_DEADLINE | PARTS_EXPIRE
+EXPIRES: Final = HAS_TTL | PARTS_EXPIRE
 """Bits of the records that change or vanish by themselves."""
 
 VALUE_AT: Final = 9
@@ -96,7 +96,7 @@ DATA: Final = (RECORDS, EXPIRY, VALUES, ELEMENTS, ORDERS)
 
 _TYPE: Final = 0x1F
 _REFERENCE_BYTES: Final = 9
-_DEADLINE_END: Final = 17
+_EXPIRY_END: Final = 17
 
 plain_header: Final = struct.Struct(">BQ").pack
 """Type and revision -> the header of a record without a deadline."""
@@ -112,7 +112,7 @@ class Record(NamedTuple):
     """What is stored for a key, taken apart."""
 
     type: int
-    deadline: int
+    expire_at: int
     """Unix ms; 0 means none."""
     revision: int
     """(Log index << 20) | position of the writing command in its entry."""
@@ -122,47 +122,47 @@ class Record(NamedTuple):
     """A small string or collection; for large ones what describes them."""
 
 
-def encode_record(kind: int, deadline: int, revision: int, value: bytes, reference: bytes = b"") -> bytes:
+def encode_record(kind: int, expire_at: int, revision: int, value: bytes, reference: bytes = b"") -> bytes:
     """Build the record of a key."""
     if reference:
         kind |= HAS_REFERENCE
     if kind & _TYPE == HASH:
         kind |= value[0] & PARTS_EXPIRE
-    if deadline:
-        return _expiring.pack(kind | HAS_DEADLINE, revision, deadline) + reference + value
+    if expire_at:
+        return _expiring.pack(kind | HAS_TTL, revision, expire_at) + reference + value
     return plain_header(kind, revision) + reference + value
 
 
-def encode_strings(revisions: Sequence[int], values: list[bytes], deadlines: list[int] | None) -> list[bytes]:
+def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list[int] | None) -> list[bytes]:
     """Build the records of many small strings.
 
     Args:
         revisions: One for each value.
         values: The new values.
-        deadlines: One for each value, or NO_DEADLINE. None: no string has one.
+        deadlines: One for each value, or NO_EXPIRE_TIME. None: no string has one.
     """
-    if deadlines is None:
+    if expiries is None:
         return list(map(add, map(plain_header, repeat(STRING), revisions), values))
-    if NO_DEADLINE in deadlines:
-        return list(map(encode_record, repeat(STRING), deadlines, revisions, values))
-    return list(map(add, map(_expiring.pack, repeat(STRING | HAS_DEADLINE), revisions, deadlines), values))
+    if NO_EXPIRE_TIME in expiries:
+        return list(map(encode_record, repeat(STRING), expiries, revisions, values))
+    return list(map(add, map(_expiring.pack, repeat(STRING | HAS_TTL), revisions, expiries), values))
 
 
 def decode_record(stored: bytes) -> Record:
     """Take apart what `encode_record` built."""
     flags = stored[0]
-    deadline = NO_DEADLINE
+    expire_at = NO_EXPIRE_TIME
     start = VALUE_AT
-    if flags & HAS_DEADLINE:
-        kind, revision, deadline = _expiring.unpack_from(stored)
-        start = _DEADLINE_END
+    if flags & HAS_TTL:
+        kind, revision, expire_at = _expiring.unpack_from(stored)
+        start = _EXPIRY_END
     else:
         kind, revision = _plain.unpack_from(stored)
     kind &= _TYPE
     if not flags & HAS_REFERENCE:
-        return Record(kind, deadline, revision, b"", stored[start:])
+        return Record(kind, expire_at, revision, b"", stored[start:])
     end = start + _REFERENCE_BYTES
-    return Record(kind, deadline, revision, stored[start:end], stored[end:])
+    return Record(kind, expire_at, revision, stored[start:end], stored[end:])
 
 
 def type_of(stored: bytes) -> int:
@@ -175,21 +175,21 @@ def revision_in(stored: bytes) -> int:
     return int.from_bytes(stored[1:VALUE_AT], "big")
 
 
-def deadline_of(stored: bytes) -> int:
-    """Return the deadline of a record, or NO_DEADLINE."""
-    if stored[0] & HAS_DEADLINE:
-        return int.from_bytes(stored[VALUE_AT:_DEADLINE_END], "big")
-    return NO_DEADLINE
+def expiry_of(stored: bytes) -> int:
+    """Return the deadline of a record, or NO_EXPIRE_TIME."""
+    if stored[0] & HAS_TTL:
+        return int.from_bytes(stored[VALUE_AT:_EXPIRY_END], "big")
+    return NO_EXPIRE_TIME
 
 
-def parts_deadline_of(stored: bytes) -> int:
+def parts_expiry_of(stored: bytes) -> int:
     """Return when the next part of a value expires; NEVER if no part has a deadline."""
     return _two_longs.unpack_from(stored, value_start(stored) + 1)[0] if stored[0] & PARTS_EXPIRE else NEVER
 
 
 def end_of_life(stored: bytes) -> int:
     """Return when the key vanishes: at its deadline, or when the last part of its value has expired."""
-    end = deadline_of(stored) or NEVER
+    end = expiry_of(stored) or NEVER
     if stored[0] & PARTS_EXPIRE:
         end = min(end, _two_longs.unpack_from(stored, value_start(stored) + 1)[1])
     return end
@@ -197,20 +197,20 @@ def end_of_life(stored: bytes) -> int:
 
 def has_lost_all_parts(stored: bytes | None) -> bool:
     """Tell whether a record vanishes because all parts of its value expire, and not at its deadline."""
-    return stored is not None and end_of_life(stored) < (deadline_of(stored) or NEVER)
+    return stored is not None and end_of_life(stored) < (expiry_of(stored) or NEVER)
 
 
 def reference_of(stored: bytes) -> bytes:
     """Return the reference of a record; b"" if it has none."""
     if not stored[0] & HAS_REFERENCE:
         return b""
-    start = _DEADLINE_END if stored[0] & HAS_DEADLINE else VALUE_AT
+    start = _EXPIRY_END if stored[0] & HAS_TTL else VALUE_AT
     return stored[start : start + _REFERENCE_BYTES]
 
 
 def value_start(stored: bytes) -> int:
     """Return where the value begins in a record."""
-    start = _DEADLINE_END if stored[0] & HAS_DEADLINE else VALUE_AT
+    start = _EXPIRY_END if stored[0] & HAS_TTL else VALUE_AT
     return start + _REFERENCE_BYTES if stored[0] & HAS_REFERENCE else start
 
 
@@ -250,9 +250,9 @@ def place_of(placed_key: bytes) -> int:
     return int.from_bytes(placed_key[:PLACE_BYTES], "big")
 
 
-def index_key(deadline: int, placed_key: bytes) -> bytes:
+def index_key(expire_at: int, placed_key: bytes) -> bytes:
     """Return the key in the expiry index of a record that has a deadline."""
-    return _long(deadline) + placed_key
+    return _long(expire_at) + placed_key
 
 
 def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
@@ -260,16 +260,16 @@ def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
     rows: dict[bytes, bytes] = {}
     if record is None or not record[0] & EXPIRES:
         return rows
-    deadline = deadline_of(record) or NEVER
-    if deadline != NEVER:
-        rows[index_key(deadline, placed_key)] = reference_of(record)
-    parts_deadline = parts_deadline_of(record)
-    if parts_deadline < deadline:
-        rows[index_key(parts_deadline, placed_key)] = PARTS
+    expire_at = expiry_of(record) or NEVER
+    if expire_at != NEVER:
+        rows[index_key(expire_at, placed_key)] = reference_of(record)
+    parts_expiry = parts_expiry_of(record)
+    if parts_expiry < expire_at:
+        rows[index_key(parts_expiry, placed_key)] = PARTS
     return rows
 
 
-def index_deadline(entry: bytes) -> int:
+def index_expiry(entry: bytes) -> int:
     """Return the deadline in a key of the expiry index."""
     return int.from_bytes(entry[:8], "big")
 

@@ -25,7 +25,7 @@ from typing import Final, Protocol, TypeAlias
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, Budget
 from respraft.keyspace.record import placed, without_place
-from respraft.keyspace.write_buffer import UNKNOWN, Changes, StoreWrite, changed_keys, newest
+from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, newest
 from respraft.storage.state_interface import StateStore
 
 ROW_OVERHEAD_BYTES: Final = 200
@@ -163,8 +163,8 @@ class Rows:
         self._tally = tally
         self._journal = journal
         self._placed = placed
-        self._recent = Changes(placed=placed, hides=empty, clears=clears)
-        self._below: list[Changes] = []
+        self._recent = WriteBuffer(placed=placed, hides=empty, clears=clears)
+        self._below: list[WriteBuffer] = []
         self._read: dict[bytes, bytes | None] = {}
         self._collection = collection
         self.budget: Final = budget or Budget()
@@ -363,7 +363,7 @@ class Rows:
         """Whether it keeps changes that `drop_written` has not returned yet."""
         return bool(self._below)
 
-    def hand_over(self, write: StoreWrite) -> Changes:
+    def hand_over(self, write: StoreWrite) -> WriteBuffer:
         """Return the recent changes, which become a part of `write`, and begin anew.
 
         Nobody may change what is returned.
@@ -371,10 +371,10 @@ class Rows:
         changes = self._recent
         changes.write = write
         self._below.insert(0, changes)
-        self._recent = Changes(placed=self._placed)
+        self._recent = WriteBuffer(placed=self._placed)
         return changes
 
-    def drop_written(self) -> list[Changes]:
+    def drop_written(self) -> list[WriteBuffer]:
         """Forget the changes that have arrived in the store, and return them."""
         written = [changes for changes in self._below if changes.write.done]
         if written:
@@ -533,10 +533,10 @@ class Rows:
     def _store_range(self, low: bytes, high: bytes | None) -> tuple[bytes, bytes]:
         return self.prefix + low, end_of(self.prefix) if high is None else self.prefix + high
 
-    def _not_written(self) -> tuple[list[Changes], bool]:
+    def _not_written(self) -> tuple[list[WriteBuffer], bool]:
         """Return the changes that the store may not have yet, newest first, and whether they hide its
         rows."""
-        over: list[Changes] = []
+        over: list[WriteBuffer] = []
         for changes in (self._recent, *self._below):
             if changes.write.done:
                 return over, False
@@ -547,7 +547,7 @@ class Rows:
 
     def _merged(
         self,
-        over: list[Changes],
+        over: list[WriteBuffer],
         stored: Iterator[tuple[bytes, bytes]],
         low: bytes,
         high: bytes | None,

@@ -15,7 +15,7 @@ from typing import ClassVar, Final
 from respraft.keyspace import intset, packed_pairs
 from respraft.keyspace.database import Database
 from respraft.keyspace.intset import INTEGER_BYTES
-from respraft.keyspace.member_rows import Elements
+from respraft.keyspace.member_rows import MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, PAIR_BYTES
 from respraft.keyspace.record import SET
 
@@ -56,7 +56,7 @@ class Set:
         self._flags = value[0] if value else _INTSET
         self._packed = value[1:]
         if collection:
-            self._elements = Elements(database, collection, value[1:])
+            self._elements = MemberRows(database, collection, value[1:])
 
     @property
     def value(self) -> bytes:
@@ -221,5 +221,5 @@ class Set:
                 self._packed = packed_pairs.pack([(member, b"") for member in members])
                 return
         self.collection = self._database.create()
-        self._elements = Elements(self._database, self.collection)
+        self._elements = MemberRows(self._database, self.collection)
         self._elements.fill([(member, b"") for member in members])

@@ -12,7 +12,7 @@ PIECE_KEYS: Final = 512
 """Keys in a piece. A piece is split when it has twice as many."""
 
 
-class KeyOrder:
+class SortedKeys:
     """A sorted set of keys."""
 
     __slots__ = ("_lasts", "_pieces")

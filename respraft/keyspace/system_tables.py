@@ -10,7 +10,7 @@ from respraft.keyspace import strings
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import (
     INLINE_BYTES_MAX,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     PLACE_BYTES,
     STRING,
     decode_record,
@@ -19,7 +19,7 @@ from respraft.keyspace.record import (
 )
 
 
-class Texts:
+class SystemTable:
     """All texts of one kind."""
 
     def __init__(self, data: Database) -> None:
@@ -50,7 +50,7 @@ class Texts:
         value, reference = text, b""
         if len(text) > INLINE_BYTES_MAX:
             value, reference = encode_length(len(text)), self._data.create_value(text)
-        record = encode_record(STRING, NO_DEADLINE, revision, value, reference)
+        record = encode_record(STRING, NO_EXPIRE_TIME, revision, value, reference)
         self._data.put(name, record, self._data.get(name))
 
     def delete(self, name: bytes) -> None:

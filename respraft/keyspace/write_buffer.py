@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from respraft.keyspace.record import all_placed, placed, without_place
-from respraft.keyspace.sorted_keys import KeyOrder
+from respraft.keyspace.sorted_keys import SortedKeys
 
 UNKNOWN: Final = bytes(bytearray(b"\xffunknown"))
 """What a lookup returns where a layer has no row of that key. Compare by identity (`is`)."""
@@ -21,7 +21,7 @@ class StoreWrite:
         """True when the store has everything: iterations need the changes in memory no more."""
 
 
-class Changes:
+class WriteBuffer:
     """What one write changes in one map."""
 
     __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "rows", "write")
@@ -40,12 +40,12 @@ class Changes:
         self.clears = clears
         """True: the store must delete the rows that it has of this map, before it gets these."""
         self.write = StoreWrite()
-        self._order: KeyOrder | None = None  # Made for the first iteration.
+        self._order: SortedKeys | None = None  # Made for the first iteration.
 
-    def order(self) -> KeyOrder:
+    def order(self) -> SortedKeys:
         """Return the keys of all changed rows, deleted ones included, each with its place."""
         if self._order is None:
-            self._order = KeyOrder(self.in_order(list(self.rows)))
+            self._order = SortedKeys(self.in_order(list(self.rows)))
         return self._order
 
     def in_order(self, keys: list[bytes]) -> list[bytes]:
@@ -64,11 +64,11 @@ class Changes:
             self._order.discard(placed(key) if self.placed else key)
 
 
-def newest(key: bytes, over: list[Changes]) -> bytes | None:
+def newest(key: bytes, over: list[WriteBuffer]) -> bytes | None:
     """Return the value of a row that some of the changes have; None: it is deleted.
 
     Args:
-        key: As `Changes.order` has it.
+        key: As `WriteBuffer.order` has it.
         over: The changes of one map, newest first.
     """
     if over[0].placed:
@@ -80,7 +80,9 @@ def newest(key: bytes, over: list[Changes]) -> bytes | None:
     return None
 
 
-def changed_keys(over: list[Changes], low: bytes, high: bytes | None, *, reverse: bool) -> Iterator[bytes]:
+def changed_keys(
+    over: list[WriteBuffer], low: bytes, high: bytes | None, *, reverse: bool
+) -> Iterator[bytes]:
     """Yield the changed keys of a range in order, each once."""
     orders = [changes.order() for changes in over if changes.rows]
     runs = [order.backwards(low, high) if reverse else order.between(low, high) for order in orders]

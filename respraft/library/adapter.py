@@ -173,7 +173,7 @@ class UserMachine(Machine):
         """Return True: the machine applies commands at once."""
         return True
 
-    def next_deadline(self) -> int | None:
+    def next_expiry(self) -> int | None:
         return None
 
     def flush(self) -> None:
@@ -320,7 +320,7 @@ class UserMachine(Machine):
                 raise CommandError(error.text, error.code) from None
         own = self._own.get(name.upper())
         # The node that received the command has checked it, but may run another version of the machine.
-        if own is None or own.spec.kind is not kind or not own.spec.words_min <= len(args):
+        if own is None or own.spec.kind is not kind or not own.spec.args_min <= len(args):
             unknown = unknown_command(name, args[1:])
             raise CommandError(unknown.text, unknown.code)
         return own.call(self._machine, context, args)

@@ -25,8 +25,8 @@ FREE_STRINGS: Final = 500
 SAMPLES_MAX: Final = 256
 """Short strings of a list that are looked at."""
 
-ALIKE_MAX: Final = 16
-ALIKE_SHARE: Final = 20
+UNIFORM_MAX: Final = 16
+UNIFORM_SHARE: Final = 20
 """So many samples, and one of so many, may have the same place in the hash table."""
 
 TOO_MANY_UNITS: Final = 1 << 40
@@ -101,7 +101,7 @@ class Strings:
         places = self._places
         places.update([hash_short(text) & _PLACES for text in new])
         most = max(places.values(), default=0)
-        return most > ALIKE_MAX and most * ALIKE_SHARE > places.total()
+        return most > UNIFORM_MAX and most * UNIFORM_SHARE > places.total()
 
 
 def hash_short(text: bytes) -> int:

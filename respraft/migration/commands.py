@@ -21,17 +21,17 @@ _two_longs: Final = struct.Struct(">QQ")
 
 def commands_of(entry: Entry) -> Iterator[Command]:
     """Yield the commands that create a key with its value."""
-    key, deadline, value = entry.key, entry.deadline, entry.value
+    key, expire_at, value = entry.key, entry.expire_at, entry.value
     match value:
         case Text(text) if len(text) <= TEXT_BYTES_MAX:
-            yield [b"SET", key, text, b"PXAT", deadline] if deadline else [b"SET", key, text]
+            yield [b"SET", key, text, b"PXAT", expire_at] if expire_at else [b"SET", key, text]
             return
         case Text(text):
             yield [b"SET", key, text[:TEXT_BYTES_MAX]]
             for start in range(TEXT_BYTES_MAX, len(text), TEXT_BYTES_MAX):
                 yield [b"APPEND", key, text[start : start + TEXT_BYTES_MAX]]
         case Whole(payload):
-            yield [b"RESTORE", key, deadline, seal(payload), b"REPLACE", b"ABSTTL"]
+            yield [b"RESTORE", key, expire_at, seal(payload), b"REPLACE", b"ABSTTL"]
             return
         case Parts(parts):
             yield [b"DEL", key]
@@ -40,8 +40,8 @@ def commands_of(entry: Entry) -> Iterator[Command]:
         case StreamParts():
             yield [b"DEL", key]
             yield from _stream(key, value)
-    if deadline:
-        yield [b"PEXPIREAT", key, deadline]
+    if expire_at:
+        yield [b"PEXPIREAT", key, expire_at]
 
 
 def _words(part: Value) -> list[bytes]:

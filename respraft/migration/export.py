@@ -61,7 +61,7 @@ class Exported(msgspec.Struct):
     """What was written."""
 
     keys: int = 0
-    hashes_with_deadlines: int = 0
+    hashes_with_ttls: int = 0
     """Hashes whose fields lose their deadlines."""
 
 
@@ -113,10 +113,10 @@ def _export_database(
             record = ctx.find(key)
             if record is None:
                 continue  # It has expired.
-            writer.entry(key, record.deadline, _value(ctx, key, record))
+            writer.entry(key, record.expire_at, _value(ctx, key, record))
             exported.keys += 1
-            if record.type == HASH and ctx.open(Hash, key).first_deadline != NEVER:
-                exported.hashes_with_deadlines += 1
+            if record.type == HASH and ctx.open(Hash, key).first_expiry != NEVER:
+                exported.hashes_with_ttls += 1
         keyspace.trim()
         advance(len(batch))
 

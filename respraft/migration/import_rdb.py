@@ -64,6 +64,6 @@ def _obstacle(entry: Entry, now_ms: int) -> str | None:
         return entry.value.reason
     if entry.database >= DATABASES:
         return f"in a database above {DATABASES - 1}"
-    if entry.deadline and entry.deadline <= now_ms:
+    if entry.expire_at and entry.expire_at <= now_ms:
         return "expired"
     return None

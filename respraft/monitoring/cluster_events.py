@@ -10,7 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 from respraft.server.stats.events import EVENTS_MAX, Event, EventLog
 
@@ -20,7 +20,7 @@ TOLD_MAX: Final = 30
 TOLD_CHARACTERS_MAX: Final = 300
 """Longer texts are cut, so that a notice has less than 64 KiB."""
 
-NOTICE_BYTES_MAX: Final = 64 << 10
+BUS_MESSAGE_BYTES_MAX: Final = 64 << 10
 
 SAME_MS: Final = 5000
 """If several nodes log the same text within this time, it is one event."""
@@ -36,7 +36,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=TOLD_MAX)]).decode
 
 
-class ClusterEvents(NoticeReceiver):
+class ClusterEvents(BusReceiver):
     def __init__(self, own: EventLog, tell: Callable[[NodeId, bytes], None]) -> None:
         """Begin without events of other nodes.
 
@@ -85,19 +85,19 @@ class ClusterEvents(NoticeReceiver):
             events.append(new)
         return events[-EVENTS_MAX:]
 
-    # -- NoticeReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._told[peer] = b""
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._told.pop(peer, None)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the events of another node."""
-        if len(data) > NOTICE_BYTES_MAX:
+        if len(data) > BUS_MESSAGE_BYTES_MAX:
             raise ValueError(f"it has {len(data)} bytes of events")
         try:
             self._others[sender] = _decode(data)

@@ -11,7 +11,7 @@ from prometheus_client import Counter
 from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.definition import Definition
 from respraft.engine.documentation import group
-from respraft.monitoring.large_keys import LargeCollectionWatch
+from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import Role
@@ -19,7 +19,7 @@ from respraft.replica.status import ReplicaStatus
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
-from respraft.server.stats.histograms import Counts
+from respraft.server.stats.histograms import RankIndex
 from respraft.server.stats.status import Counters, size_of
 
 # How long the commands of each family keep this node busy, from what INFO commandstats shows.
@@ -37,7 +37,7 @@ time on the event loop, which writes the metrics."""
 assert _SHOWN[-1] < BUCKETS
 
 
-class Families:
+class GroupTimes:
     """Adds up the commands of each family."""
 
     def __init__(self, commands: Iterable[Definition]) -> None:
@@ -60,7 +60,7 @@ class Families:
         return totals
 
 
-def histogram(usage: Usage) -> Counts:
+def histogram(usage: Usage) -> RankIndex:
     """Return how many calls took how many seconds."""
     calls = list(accumulate(usage.histogram))
     bounds = [(repr((1 << place) / 1_000_000), float(calls[place])) for place in _SHOWN]
@@ -76,8 +76,8 @@ class Figures:
         self._totals: dict[int, float] = {}
         self._peers: set[NodeId] = set()  # Peers that have metrics.
         self._leader = NOBODY
-        self._large = LargeCollectionWatch(server.slow_log.meter.large, server.client_config, time.monotonic)
-        self._families = Families(server.table.commands)
+        self._large = LargeKeyMonitor(server.slow_log.meter.large, server.client_config, time.monotonic)
+        self._families = GroupTimes(server.table.commands)
 
     def collect(self) -> None:
         """Move the samples into the histograms. Call this about once a second, so that there are few

@@ -29,7 +29,7 @@ class _Known:
     logged: Extent  # What the last line in the log says.
 
 
-class LargeCollectionWatch:
+class LargeKeyMonitor:
     """Remembers up to `KEYS_MAX` collections. Others are neither counted nor logged meanwhile."""
 
     def __init__(self, large: LargeCollections, config: ClientConfig, clock_s: Callable[[], float]) -> None:

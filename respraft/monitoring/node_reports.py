@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.server.stats.diagnosis import SILENT, STOPPED, NodeView
@@ -54,7 +54,7 @@ class _Known:
         self.clocks_ms: deque[int] = deque(maxlen=CLOCK_SAMPLES)  # Differences to the clock of this node.
 
 
-class Reports(NoticeReceiver):
+class Reports(BusReceiver):
     """Sends the reports of one node, and keeps those of the others."""
 
     def __init__(
@@ -109,17 +109,17 @@ class Reports(NoticeReceiver):
             found.append(msgspec.structs.replace(report, node=node))
         return found
 
-    # -- NoticeReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._linked[peer] = None
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._linked.pop(peer, None)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the reports that a node sends."""
         if len(data) > REPORTS_BYTES_MAX:
             raise ValueError(f"it has {len(data)} bytes of reports")

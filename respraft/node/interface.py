@@ -151,7 +151,7 @@ class SystemClocks(Clocks):
         return time.time_ns() // 1_000_000
 
 
-class NoticeReceiver(Protocol):
+class BusReceiver(Protocol):
     """Gets what the servers of other nodes tell this one."""
 
     def link_up(self, peer: NodeId) -> None:
@@ -162,7 +162,7 @@ class NoticeReceiver(Protocol):
         """The link has ended. Notices may be lost."""
         ...
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take a notice. Raises ValueError if it makes no sense."""
         ...
 

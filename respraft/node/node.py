@@ -28,12 +28,12 @@ from respraft.config.secrets import SecretFile
 from respraft.net.tls import Certificates
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
-from respraft.node.interface import EffectReceiver, NoticeReceiver, SystemClocks
+from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import bring_up, check_format
-from respraft.node.status_log import Announcer
+from respraft.node.status_log import StatusLog
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.interface import Identity as PeerSelf
 from respraft.peer.interface import Introduction, Objection
@@ -45,7 +45,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.conf_change import Action
-from respraft.replica.message import Notice
+from respraft.replica.message import BusMessage
 from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage
 from respraft.storage.directory import DataDirectory
@@ -106,7 +106,7 @@ class ConsensusNode(Generic[M]):
         """Gives the answers of a turn to the clients."""
         self.effects: EffectReceiver | None = None
         """Gets the effects of applied commands."""
-        self.notices: NoticeReceiver | None = None
+        self.notices: BusReceiver | None = None
         """Gets the notices of other nodes."""
         self.watch: Callable[[], None] | None = None
         """Called every `WATCH_S`. It must take the samples of replica and driver, or they are dropped."""
@@ -119,7 +119,7 @@ class ConsensusNode(Generic[M]):
         self._has_driver = False  # `listen` has created driver, network and states.
         self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
-        self._announcer = Announcer(config, clock=time.monotonic)
+        self._announcer = StatusLog(config, clock=time.monotonic)
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
@@ -286,8 +286,8 @@ class ConsensusNode(Generic[M]):
         """See `Receiver`."""
         if self.failure is not None:
             return
-        if isinstance(message, Notice):
-            self._take_notice(sender, incarnation, message)
+        if isinstance(message, BusMessage):
+            self._take_bus_message(sender, incarnation, message)
             return
         try:
             self.driver.received(sender, incarnation, message)
@@ -327,16 +327,16 @@ class ConsensusNode(Generic[M]):
 
     def notify(self, to: NodeId, data: bytes) -> None:
         """Send a notice to the server of another node. It may be lost."""
-        self.network.send(to, Notice(self.node_id, data))
+        self.network.send(to, BusMessage(self.node_id, data))
         self.network.flush()
 
     # -- Private -------------------------------------------------------------------------------------
 
-    def _take_notice(self, sender: NodeId, incarnation: int, notice: Notice) -> None:
+    def _take_bus_message(self, sender: NodeId, incarnation: int, notice: BusMessage) -> None:
         if self.notices is None or not self.replica.membership.heeds(sender, incarnation, notice):
             return
         try:
-            self.notices.on_notice(sender, notice.data)
+            self.notices.on_bus_message(sender, notice.data)
         except ValueError as error:
             raise PeerProtocolError(f"node {sender} has sent an invalid notice: {error}") from error
 

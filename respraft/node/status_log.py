@@ -22,7 +22,7 @@ REMIND_S: Final = 60.0
 _log: Final = logging.getLogger("respraft.raft")
 
 
-class Announcer:
+class StatusLog:
     """Compares each status of a node with the previous one, and logs the differences."""
 
     def __init__(self, config: Config, *, clock: Callable[[], float]) -> None:

@@ -50,7 +50,7 @@ from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, Snap
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import NodeId
 
-STRANGERS_MAX: Final = 64
+UNKNOWN_PEERS_MAX: Final = 64
 """Most accepted connections that are in their handshake at a time. Each uses a few KiB for some seconds."""
 
 _CLOSE_S: Final = 1.0
@@ -387,11 +387,11 @@ class PeerNetwork(Generic[M]):
             deliver=self._receiver.on_message,
         )
         self._strangers[link] = None
-        if len(self._strangers) > STRANGERS_MAX:
+        if len(self._strangers) > UNKNOWN_PEERS_MAX:
             # Close the oldest one: the handshake of a peer takes milliseconds, so it is probably not a peer.
             oldest = next(iter(self._strangers))
             del self._strangers[oldest]
-            oldest.end(f"more than {STRANGERS_MAX} connections are in their handshake")
+            oldest.end(f"more than {UNKNOWN_PEERS_MAX} connections are in their handshake")
         return link
 
     def _introduction(self) -> Introduction:

@@ -44,7 +44,7 @@ from respraft.raft import transfer
 from respraft.raft.configuration import ChangeId, Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Index, NodeId
 from respraft.raft.progress import Progress
-from respraft.raft.quorum import Electorate
+from respraft.raft.quorum import Quorum
 from respraft.raft.ready import TransferRefused
 from respraft.raft.state import RaftState
 
@@ -326,7 +326,7 @@ def _check_quorum(
     """
     alive = _alive(state)
     wanted = _joint(configuration, voters, ())
-    if not Electorate(wanted).has_quorum([*alive, *fresh]):
+    if not Quorum(wanted).has_quorum([*alive, *fresh]):
         dead = [str(voter) for voter in voters if voter not in alive and voter not in fresh]
         names = ", ".join(dead) or "none"
         raise QuorumAtRisk(
@@ -339,7 +339,7 @@ def _may_be_promoted(state: RaftState, current: Configuration) -> bool:
     voters = current.planned_voters
     if not all(current.is_voter(voter) or has_caught_up(state, voter) for voter in voters):
         return False
-    return Electorate(_joint(current, voters, ())).has_quorum(_alive(state))
+    return Quorum(_joint(current, voters, ())).has_quorum(_alive(state))
 
 
 def _alive(state: RaftState) -> list[NodeId]:

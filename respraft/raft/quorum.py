@@ -4,7 +4,7 @@ A configuration counts from the moment its entry is *appended*, committed or not
 new leader may replace that entry. Then the previous configuration counts again. `ConfigurationHistory` keeps
 the configurations for this case.
 
-All counting of votes, confirmed entries and echoes goes through `Electorate`. It is built once for each
+All counting of votes, confirmed entries and echoes goes through `Quorum`. It is built once for each
 configuration, because every turn uses it several times.
 """
 
@@ -15,7 +15,7 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, NodeId
 
 
-class Electorate:
+class Quorum:
     """The voters of one configuration. It never changes."""
 
     def __init__(self, configuration: Configuration | None) -> None:
@@ -104,4 +104,4 @@ class ConfigurationHistory:
     def _count(self, configuration: Configuration | None) -> None:
         """Make `configuration` the one that counts."""
         self.current = configuration
-        self.electorate = Electorate(configuration)
+        self.electorate = Quorum(configuration)

@@ -42,7 +42,7 @@ from respraft.raft.message import (
     Term,
 )
 from respraft.raft.progress import Progress
-from respraft.raft.quorum import ConfigurationHistory, Electorate
+from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, LogWrite, Role
 
@@ -153,7 +153,7 @@ class RaftState:
         return self.configurations.current
 
     @property
-    def electorate(self) -> Electorate:
+    def electorate(self) -> Quorum:
         """The voters of the newest appended configuration."""
         return self.configurations.electorate
 

@@ -20,7 +20,7 @@ class Code(IntEnum):
     """A fact about the file."""
     SIZES = 251
     """How many keys the database has."""
-    DEADLINE_MS = 252
+    EXPIRETIME_MS = 252
     DEADLINE_S = 253
     """When the next key expires."""
     DATABASE = 254

@@ -123,7 +123,7 @@ class Entry(NamedTuple):
 
     database: int
     key: bytes
-    deadline: int
+    expire_at: int
     """Unix ms; 0: none."""
     value: Text | Whole | Parts | StreamParts | Unknown
 
@@ -249,17 +249,17 @@ class RdbReader:
     def items(self) -> Iterator[Item]:
         """Yield everything in the file. Raises BadValue if it is damaged."""
         reader = self._reader
-        database = deadline = 0
+        database = expire_at = 0
         while (code := reader.byte()) != Code.END:
             match code:
                 case Code.DATABASE:
                     database = reader.length()
                 case Code.SIZES:
                     reader.length(), reader.length()
-                case Code.DEADLINE_MS:
-                    deadline = int.from_bytes(reader.take(8), "little")
+                case Code.EXPIRETIME_MS:
+                    expire_at = int.from_bytes(reader.take(8), "little")
                 case Code.DEADLINE_S:
-                    deadline = 1000 * int.from_bytes(reader.take(4), "little")
+                    expire_at = 1000 * int.from_bytes(reader.take(4), "little")
                 case Code.FREQUENCY:
                     reader.byte()
                 case Code.IDLE:
@@ -276,8 +276,8 @@ class RdbReader:
                     self._skip_module()
                 case _:
                     key = reader.string()
-                    yield Entry(database, key, deadline, self._value(code))
-                    deadline = 0
+                    yield Entry(database, key, expire_at, self._value(code))
+                    expire_at = 0
         self._check()
 
     def _check(self) -> None:

@@ -40,18 +40,18 @@ class RdbWriter:
         self._write(bytes((Code.DATABASE,)) + encode_length(number))
         self._write(bytes((Code.SIZES,)) + encode_length(keys) + encode_length(expiring))
 
-    def entry(self, key: bytes, deadline: int, value: Iterable[bytes]) -> None:
+    def entry(self, key: bytes, expire_at: int, value: Iterable[bytes]) -> None:
         """Write a key.
 
         Args:
             key: Its name.
-            deadline: Unix ms; 0: none.
+            expire_at: Unix ms; 0: none.
             value: The value in parts, as DUMP has it. The first part is the byte of the form, and perhaps
                 more.
         """
         parts = iter(value)
         first = next(parts)
-        expires = bytes((Code.DEADLINE_MS,)) + deadline.to_bytes(8, "little") if deadline else b""
+        expires = bytes((Code.EXPIRETIME_MS,)) + expire_at.to_bytes(8, "little") if expire_at else b""
         self._write(expires + first[:1] + encode_string(key) + first[1:])
         for part in parts:
             self._write(part)

@@ -22,7 +22,7 @@ from respraft.replica.payload import (
     parse_commands,
     parse_header,
 )
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import AttachedRead, Command, Effect, Machine, Reply
@@ -57,7 +57,7 @@ class Applier:
         *,
         node_id: NodeId,
         machine: Machine,
-        origin: Origin,
+        origin: Proposer,
         counters: ReplicaCounters,
         level_max: int = FEATURE_LEVEL,
     ) -> None:

@@ -51,7 +51,7 @@ class Objection(msgspec.Struct, frozen=True):
     removed: bool = False  # It was a member and was removed.
 
 
-class Formation:
+class Bootstrap:
     """Waits for all listed members, if this node has the lowest id."""
 
     def __init__(self, node_id: NodeId, incarnation: int, members: tuple[MemberConfig, ...]) -> None:

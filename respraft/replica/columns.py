@@ -7,7 +7,7 @@ from typing import Final, overload
 COLUMNS_MAX: Final = 8
 """Commands with more arguments are kept one by one."""
 
-ALIKE_MIN: Final = 4
+UNIFORM_MIN: Final = 4
 """Fewer commands are kept one by one, and run one by one, which is faster then."""
 
 
@@ -44,7 +44,7 @@ class Columns(Sequence[list[bytes]]):
 
 def columns_of(commands: Sequence[list[bytes]]) -> Columns | None:
     """Return commands by columns if they are alike, and not few: one name, and equally many arguments."""
-    if len(commands) < ALIKE_MIN:
+    if len(commands) < UNIFORM_MIN:
         return None
     first, last = commands[0], commands[-1]
     if first[0] != last[0] or not 2 <= len(first) <= COLUMNS_MAX + 1:

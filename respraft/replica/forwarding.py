@@ -13,7 +13,7 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.leader import Leading
 from respraft.replica.message import ForwardRefusal, ForwardRequest
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.status import ReplicaCounters, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")
@@ -26,7 +26,7 @@ class Forwarding:
         self,
         *,
         core: RaftNode,
-        origin: Origin,
+        origin: Proposer,
         leading: Leading,
         send: Callable[[NodeId, ReplicaMessage], None],
         counters: ReplicaCounters,
@@ -60,7 +60,7 @@ class Forwarding:
                 self._origin.refused(core.node_id, core.term, session, offered, expected)
             return
         if core.leader == NOBODY:
-            return  # The leader was lost in this tick. The next `Origin.flush` takes that into account.
+            return  # The leader was lost in this tick. The next `Proposer.flush` takes that into account.
         self._counters.forwards_sent += len(payloads)
         self._send(core.leader, ForwardRequest(core.node_id, core.term, session, payloads))
 

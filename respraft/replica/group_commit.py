@@ -30,7 +30,7 @@ SKIP_MAX: Final = 63
 """How many batches are not held after many holds in vain. The next attempt then costs 2 % at most."""
 
 
-class Gathering:
+class GroupCommit:
     """Decides when the next batch of one queue may leave."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.admission import Admission
 from respraft.replica.applier import Applier
-from respraft.replica.leader_transfer import Handover
+from respraft.replica.leader_transfer import LeaderTransfer
 from respraft.replica.payload import KIND_OPEN, TIME_PAYLOAD, UnknownPayload, parse_foreign
 from respraft.replica.state_machine import Machine
 from respraft.replica.status import ReplicaCounters
@@ -43,7 +43,7 @@ class Leading:
             raft: Limits the time of a handover, and the bytes that wait for the disk.
             counters: Increased here.
         """
-        self.handover = Handover(raft)
+        self.handover = LeaderTransfer(raft)
         self._raft = raft
         self._core = core
         self._applier = applier
@@ -121,7 +121,7 @@ class Leading:
         Every entry advances the log's time. So nothing is done while entries wait to be applied.
         """
         core = self._core
-        deadline = self._machine.next_deadline()
+        deadline = self._machine.next_expiry()
         if deadline is None or not core.takes_proposals or core.last_index > self._applier.index:
             return
         if deadline > core.clock.now_ms():

@@ -30,7 +30,7 @@ class _PassedOn:
         self.end_ms = end_ms
 
 
-class Handover:
+class LeaderTransfer:
     def __init__(self, raft: RaftConfig) -> None:
         """Begin without a handover. The election timeout in `raft` limits how long one takes."""
         self.begun_total = 0

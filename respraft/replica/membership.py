@@ -39,7 +39,7 @@ from respraft.raft.message import (
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.bootstrap import Formation, Objection, PeerIdentity, check_peer
+from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.command_group import Client
 from respraft.replica.conf_change import Action
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
@@ -101,7 +101,7 @@ class Membership:
         self._addresses: dict[NodeId, str] = {}  # The nodes to connect to.
         self._answers: list[Answer] = []
         self._formation = (
-            Formation(identity.node_id, identity.incarnation, config.cluster.members)
+            Bootstrap(identity.node_id, identity.incarnation, config.cluster.members)
             if core.configuration is None and self._listed
             else None
         )

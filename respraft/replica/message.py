@@ -58,7 +58,7 @@ class TransferRequest(msgspec.Struct, tag=36, array_like=True, frozen=True):
     to: NodeId
 
 
-class Notice(msgspec.Struct, tag=37, array_like=True, frozen=True):
+class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):
     """Server to server: something that is no part of the replicated state. The replica never sees it.
 
     A notice that is lost is not sent again, unless the link comes up anew.

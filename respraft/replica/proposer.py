@@ -28,7 +28,7 @@ from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.batch import Batch
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.group_commit import Gathering
+from respraft.replica.group_commit import GroupCommit
 from respraft.replica.payload import open_payload
 from respraft.replica.session import Session
 
@@ -45,7 +45,7 @@ Deliver = Callable[[int, list[bytes]], None]
 """Sends payloads of a session to the leader, in order. Session 0: a session is being opened."""
 
 
-class Origin:
+class Proposer:
     def __init__(
         self, node_id: NodeId, nonce: int, *, client: ClientConfig, raft: RaftConfig, deliver: Deliver
     ) -> None:
@@ -75,7 +75,7 @@ class Origin:
         self._moved_ms = 0.0  # When something was last sent or applied.
         self._resent_after = -1  # `_applied` when batches were last sent again because one was skipped.
         self._gap_at = 0  # The sequence from which batches were last sent again because of a refusal.
-        self._gathering = Gathering()
+        self._gathering = GroupCommit()
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
         self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
         self._bytes = 0  # Of open, waiting and outstanding batches.

@@ -26,7 +26,7 @@ from respraft.config import ClientConfig, RaftConfig
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.group_commit import Gathering
+from respraft.replica.group_commit import GroupCommit
 
 
 class ReadBarrier:
@@ -48,7 +48,7 @@ class ReadBarrier:
         self._number = 0  # Of the last request.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
         self._asked_ms = 0.0
-        self._pace = Gathering()
+        self._pace = GroupCommit()
         self.holding = False  # A request could be sent, and waits for more reads (`group_commit.py`).
         # Confirmed index, when the request was sent, and its reads.
         self._confirmed: deque[tuple[Index, float, list[CommandGroup]]] = deque()

@@ -6,7 +6,7 @@ turn.
 
 The time of a read is the log's time, which this node advances with its own clock (`raft/clock.py`). So TTL
 says the same on all nodes. If a key has expired by that time, but no applied entry is as late, then reads of
-this key need a log entry (`Origin`). Otherwise one node could say that the key is gone while another still
+this key need a log entry (`Proposer`). Otherwise one node could say that the key is gone while another still
 returns it."""
 
 import math

@@ -43,12 +43,12 @@ from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
+    BusMessage,
     ForwardRefusal,
     ForwardRequest,
-    Notice,
     TransferRequest,
 )
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.reads import Reading
 from respraft.replica.rollback_check import lives_in
@@ -99,7 +99,7 @@ class Replica:
         self._write_in_flight = 0  # The number of the log write that is running; 0: none.
         self._durable_messages: list[tuple[NodeId, Message]] = []  # To be sent when this write is durable.
         self.membership = Membership(identity=identity, config=config, core=core, send=self._send)
-        self._origin = Origin(
+        self._origin = Proposer(
             identity.node_id,
             identity.nonce,
             client=config.client,
@@ -200,11 +200,11 @@ class Replica:
 
     @property
     def gathers(self) -> bool:
-        """Return whether another command with writes needs no turn; see `Origin.gathers`."""
+        """Return whether another command with writes needs no turn; see `Proposer.gathers`."""
         return self._origin.gathers
 
     def withdraw(self, client: Client) -> bool:
-        """Remove a client's group if that is still possible; see `Origin.withdraw`."""
+        """Remove a client's group if that is still possible; see `Proposer.withdraw`."""
         return self._origin.withdraw(client)
 
     def client_gone(self, client: Client) -> None:
@@ -224,7 +224,7 @@ class Replica:
         """
         if not self.membership.heeds(sender, incarnation, message):
             return  # The sender is not a member. `check_peer` has told it why.
-        assert not isinstance(message, Notice), "the node gives notices to the server"
+        assert not isinstance(message, BusMessage), "the node gives notices to the server"
         if isinstance(message, ForwardRequest):
             self._forwarding.on_request(message)
         elif isinstance(message, ForwardRefusal):

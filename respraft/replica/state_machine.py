@@ -147,7 +147,7 @@ class Machine(Protocol):
         """
         ...
 
-    def next_deadline(self) -> int | None:
+    def next_expiry(self) -> int | None:
         """Return the earliest deadline of a key (Unix ms), or an earlier time; None: there is none."""
         ...
 

@@ -12,15 +12,15 @@ from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,
+    BusMessage,
     ForwardRefusal,
     ForwardRequest,
-    Notice,
     TransferRequest,
 )
 from respraft.replica.state_machine import Effect
 
 ReplicaMessage = (
-    Message | ForwardRequest | ForwardRefusal | AdminRequest | AdminResponse | TransferRequest | Notice
+    Message | ForwardRequest | ForwardRefusal | AdminRequest | AdminResponse | TransferRequest | BusMessage
 )
 Outgoing = tuple[NodeId, ReplicaMessage]
 

@@ -22,7 +22,7 @@ from respraft.engine.budget import REVISIONS_LEVEL
 from respraft.engine.command_stats import Usage
 from respraft.engine.definition import Definition
 from respraft.engine.effects import PLACE_BITS
-from respraft.engine.ready_keys import Stocks
+from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
@@ -35,27 +35,27 @@ from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError, diverged
 from respraft.resp.replies import OK, Reply
-from respraft.server.clients.blocking import WaitingRoom
+from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Watch
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.watch import AbsentKeys
-from respraft.server.cluster.backup_source import Downloads
-from respraft.server.cluster.commit_hints import Interests
-from respraft.server.cluster.consistency_check import Comparing
-from respraft.server.cluster.fanout import Everywhere, Part
-from respraft.server.cluster.fingerprint_check import Divergence
+from respraft.server.cluster.backup_source import BackupSource
+from respraft.server.cluster.commit_hints import CommitHints
+from respraft.server.cluster.consistency_check import ConsistencyCheck
+from respraft.server.cluster.fanout import FanOut, Part
+from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.members import Cluster, transfer_leadership
-from respraft.server.cluster.wait_replicas import Copies, certain_copies
+from respraft.server.cluster.wait_replicas import ReplicaWaits, certain_copies
 from respraft.server.commands.client import describe, run_for_others
-from respraft.server.commands.sentinel import LeaderNews
+from respraft.server.commands.sentinel import SwitchMasterEvents
 from respraft.server.commands.table import execute
 from respraft.server.commands.views import Ask, ClientView, LocalReply
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import Connections
-from respraft.server.pubsub.change_feed import SETTING, History
-from respraft.server.pubsub.keyspace_notifications import KeyEvents, present_setting
+from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
+from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
 from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.runtime.bus import Notices
+from respraft.server.runtime.bus import Bus
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error
@@ -124,11 +124,11 @@ class Server(Connections):
             inherited_index=lambda: self.replica.inherited_index,
         )
         self._absent_keys = AbsentKeys(self.effects, lambda key: self.stocks().holders_of(key))
-        self.waiting = WaitingRoom(self, self.effects, self._loop, self.slow_log.meter)
-        self.key_events = KeyEvents(
+        self.waiting = BlockedClients(self, self.effects, self._loop, self.slow_log.meter)
+        self.key_events = KeyspaceNotifications(
             lambda: present_setting(self.settings(), self.client_config), self.effects
         )
-        self.notices = notices = node.notices = Notices(node.notify)
+        self.notices = notices = node.notices = Bus(node.notify)
         self.subscriptions = Subscriptions(
             self.effects,
             self.slow_readers,
@@ -138,16 +138,16 @@ class Server(Connections):
             warn=self.limited_log.warn,
         )
         self._ask_nodes(notices)
-        self.comparing: Comparing | None = None
-        self.divergence: Divergence | None = None
-        self._leader_news = LeaderNews(self._loop, self.raft_status, self.subscriptions.publish)
-        self.history = History(
+        self.comparing: ConsistencyCheck | None = None
+        self.divergence: FingerprintCheck | None = None
+        self._leader_news = SwitchMasterEvents(self._loop, self.raft_status, self.subscriptions.publish)
+        self.history = ChangeFeed(
             self.effects,
             applied_index=lambda: self.replica.applied_index,
             revisions_max=lambda: self.settings().get(SETTING, 0),
             call_later=self._loop.call_later,
         )
-        self.downloads = Downloads(node.states)
+        self.downloads = BackupSource(node.states)
         has_read = None if keyspace is None else keyspace.has_read
         self.tracking = TrackingTable(
             self.effects, self.table, self._clients.get, subscribes=self.subscriptions.has, has_read=has_read
@@ -159,21 +159,21 @@ class Server(Connections):
         if keyspace is not None:
             self._join(keyspace, notices)
 
-    def _ask_nodes(self, notices: Notices) -> None:
+    def _ask_nodes(self, notices: Bus) -> None:
         """Create what asks the other nodes and answers them."""
-        self.copies = Copies(
+        self.copies = ReplicaWaits(
             self._loop,
             tell=notices.sender(POSITIONS),
             applied_index=lambda: self.replica.applied_index,
             certain=self._certain_copies,
         )
-        self.everywhere = Everywhere(
+        self.everywhere = FanOut(
             self._loop,
             tell=notices.sender(QUESTIONS),
             answer=partial(run_for_others, self),
             understood=partial(self.replica.allows, 2),
         )
-        self._interests = Interests(
+        self._interests = CommitHints(
             self.effects,
             tell=notices.sender(INTERESTS),
             other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
@@ -184,11 +184,11 @@ class Server(Connections):
         notices.receive(POSITIONS, self.copies)
         notices.receive(QUESTIONS, self.everywhere)
 
-    def _join(self, keyspace: KeyspaceMachine, notices: Notices) -> None:
+    def _join(self, keyspace: KeyspaceMachine, notices: Bus) -> None:
         """Let this server and its keyspace know of each other."""
-        self.comparing = Comparing(self.node, tell=notices.sender(DIGESTS), scan=keyspace.begin_scan)
+        self.comparing = ConsistencyCheck(self.node, tell=notices.sender(DIGESTS), scan=keyspace.begin_scan)
         notices.receive(DIGESTS, self.comparing)
-        self.divergence = Divergence(
+        self.divergence = FingerprintCheck(
             self.node, tell=notices.sender(FINGERPRINTS), give_up=self.comparing.replace_state
         )
         notices.receive(FINGERPRINTS, self.divergence)
@@ -290,7 +290,7 @@ class Server(Connections):
         self.replica.client_gone(client)
         return self.replica.withdraw(client)
 
-    def stocks(self) -> Stocks:
+    def stocks(self) -> ReadyKeys:
         """Return what the keys of this node hold for blocked clients."""
         assert self._keyspace is not None, "other machines have no commands that wait"
         return self._keyspace.stocks(self.replica.log_time_ms)

@@ -31,16 +31,16 @@ from respraft.raft.message import NodeId
 from respraft.raft.violations import Violation
 from respraft.rdb.primitives import BadValue
 from respraft.rdb.values import decode_value
-from respraft.replica.message import Notice
+from respraft.replica.message import BusMessage
 from respraft.replica.payload import UnknownPayload, parse_foreign
 from respraft.replica.status import ReplicaMessage
 from respraft.resp.errors import ReplyError
 from respraft.resp.requests import RequestLimits, RequestParser
-from respraft.server.cluster.commit_hints import Interests
-from respraft.server.cluster.consistency_check import DIGEST_BYTES, Comparing
-from respraft.server.cluster.wait_replicas import Copies
+from respraft.server.cluster.commit_hints import CommitHints
+from respraft.server.cluster.consistency_check import DIGEST_BYTES, ConsistencyCheck
+from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.table import COMMANDS
-from respraft.server.pubsub.remote_subscribers import Neighbours
+from respraft.server.pubsub.remote_subscribers import RemoteSubscribers
 from respraft.server.stats.diagnosis import UP, NodeView, judge
 from respraft.server.stats.events import EventLog
 from respraft.storage import log_record
@@ -119,25 +119,27 @@ def frames(data: bytes) -> None:
 
 def notices(data: bytes) -> None:
     """A faulty member sends a notice. The parts of the server must be able to use what they keep of it."""
-    asyncio.run(_take_notice(data))
+    asyncio.run(_take_bus_message(data))
 
 
-async def _take_notice(data: bytes) -> None:
+async def _take_bus_message(data: bytes) -> None:
     standin = cast(Any, Standin(NOTIFIED.nodes[1], Path()))
-    comparing = Comparing(standin, tell=_to_nobody, scan=Future)
-    copies = Copies(asyncio.get_running_loop(), tell=_to_nobody, applied_index=lambda: 7, certain=lambda: 1)
-    neighbours = Neighbours(
+    comparing = ConsistencyCheck(standin, tell=_to_nobody, scan=Future)
+    copies = ReplicaWaits(
+        asyncio.get_running_loop(), tell=_to_nobody, applied_index=lambda: 7, certain=lambda: 1
+    )
+    neighbours = RemoteSubscribers(
         tell=_to_nobody, count=lambda *_: 0, names=lambda: iter(()), call_soon=lambda _call: None
     )
     reports = Reports(_to_nobody, applied_index=lambda: 7)
     events = ClusterEvents(EventLog(), _to_nobody)
-    interests = Interests(
+    interests = CommitHints(
         make_effects(), tell=_to_nobody, other_leader=lambda: 1, report_commit=lambda _: None
     )
     for receiver in (comparing, copies, interests, neighbours, reports, events):
         receiver.link_up(2)
         with suppress(ValueError):
-            receiver.on_notice(2, data)
+            receiver.on_bus_message(2, data)
     comparing._computed(7, bytes(DIGEST_BYTES))
     comparing._computed(8, bytes(DIGEST_BYTES))
     neighbours.receivers(b"channel")
@@ -190,7 +192,7 @@ def _deliver(message: ReplicaMessage) -> None:
 
     Links check who has sent a message. The other nodes must not suffer from what the receiver does then.
     """
-    if isinstance(message, Notice):
+    if isinstance(message, BusMessage):
         return
     for place in (0, 1):
         cluster = Cluster()

@@ -11,7 +11,7 @@ from typing import Final
 
 from respraft.engine.multi import encode_transaction
 from respraft.keyspace.settings import DEFAULTS
-from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.columns import UNIFORM_MIN
 from tests.simulation import all_types
 
 Command = tuple[bytes, ...]
@@ -98,7 +98,7 @@ def draw_group(rng: random.Random, database: int) -> list[Command]:
     kind = rng.random()
     if database == LONELY:
         fill, _ = rng.choice(_TYPES)(rng, *KEYS)
-        return [(b"DEL", KEYS[0]), *fill] if kind < 0.5 else [(b"SET", KEYS[0], b"1")] * ALIKE_MIN
+        return [(b"DEL", KEYS[0]), *fill] if kind < 0.5 else [(b"SET", KEYS[0], b"1")] * UNIFORM_MIN
     if kind < 0.55:
         return _steps(rng)
     if kind < 0.7:

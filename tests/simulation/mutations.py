@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import structs
 
 from respraft.config import RaftConfig
-from respraft.engine.executor import Execution
+from respraft.engine.executor import Executor
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft import election, follower, leader, membership, node, transfer
 from respraft.raft.clock import LogClock
@@ -31,7 +31,7 @@ from respraft.raft.message import (
     VoteRequest,
 )
 from respraft.raft.progress import Progress
-from respraft.raft.quorum import ConfigurationHistory, Electorate
+from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
 from respraft.raft.ready import HardState, Role
 from respraft.raft.state import RaftState
@@ -41,7 +41,7 @@ from respraft.replica.answer import Refusal
 from respraft.replica.batch import Batch
 from respraft.replica.bootstrap import Objection, PeerIdentity
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
@@ -151,10 +151,10 @@ def _two_votes_per_term() -> Sequence[Replacement]:
 
 
 def _half_is_a_majority() -> Sequence[Replacement]:
-    def has_quorum(self: Electorate, ids: Sequence[NodeId]) -> bool:
+    def has_quorum(self: Quorum, ids: Sequence[NodeId]) -> bool:
         return all(2 * sum([voter in ids for voter in group]) >= len(group) for group in self._groups)
 
-    return [(Electorate, "has_quorum", has_quorum)]
+    return [(Quorum, "has_quorum", has_quorum)]
 
 
 def _promises_forgotten() -> Sequence[Replacement]:
@@ -239,11 +239,11 @@ def _commit_counts_own_unwritten() -> Sequence[Replacement]:
 
 
 def _upper_middle_is_committed() -> Sequence[Replacement]:
-    def committed_index(self: Electorate, match: dict[NodeId, Index]) -> Index:
+    def committed_index(self: Quorum, match: dict[NodeId, Index]) -> Index:
         numbers = sorted([match.get(voter, 0) for voter in self.voters])
         return numbers[len(numbers) // 2]
 
-    return [(Electorate, "committed_index", committed_index)]
+    return [(Quorum, "committed_index", committed_index)]
 
 
 def _stale_tail_is_committed() -> Sequence[Replacement]:
@@ -462,7 +462,7 @@ def _sessions_lost_at_restart() -> Sequence[Replacement]:
 
 
 def _results_from_local_copy() -> Sequence[Replacement]:
-    def applied(self: Origin, sequence: int, now_ms: float) -> Batch:
+    def applied(self: Proposer, sequence: int, now_ms: float) -> Batch:
         batch = original(self, sequence, now_ms)
         local.append(batch.writes())
         return batch
@@ -475,29 +475,29 @@ def _results_from_local_copy() -> Sequence[Replacement]:
         return original_apply(self, index, time_ms, commands, databases, reads)
 
     local: list[tuple[list[list[bytes]], list[int]]] = []
-    original, original_apply = Origin.applied, KeyspaceMachine.apply
-    return [(Origin, "applied", applied), (KeyspaceMachine, "apply", apply)]
+    original, original_apply = Proposer.applied, KeyspaceMachine.apply
+    return [(Proposer, "applied", applied), (KeyspaceMachine, "apply", apply)]
 
 
 def _unknown_called_refused() -> Sequence[Replacement]:
-    def refuse(self: Origin, batch: Batch, reason: Refusal) -> list[Any]:
+    def refuse(self: Proposer, batch: Batch, reason: Refusal) -> list[Any]:
         return original(self, batch, Refusal.NO_LEADER)
 
-    original = Origin._refuse
-    return [(Origin, "_refuse", refuse)]
+    original = Proposer._refuse
+    return [(Proposer, "_refuse", refuse)]
 
 
 def _never_sent_again() -> Sequence[Replacement]:
-    def flush(self: Origin, leader_id: NodeId, term: int, now_ms: float) -> None:
+    def flush(self: Proposer, leader_id: NodeId, term: int, now_ms: float) -> None:
         if leader_id and self._target[0]:
             self._target = (leader_id, term)
         original(self, leader_id, term, now_ms)
 
-    def nothing(self: Origin, *_: object) -> None:
+    def nothing(self: Proposer, *_: object) -> None:
         return
 
-    original = Origin.flush
-    return [(Origin, "flush", flush), (Origin, "refused", nothing), (Origin, "link_restored", nothing)]
+    original = Proposer.flush
+    return [(Proposer, "flush", flush), (Proposer, "refused", nothing), (Proposer, "link_restored", nothing)]
 
 
 def _replies_change_places() -> Sequence[Replacement]:
@@ -528,12 +528,12 @@ def _effects_without_answers_are_dropped() -> Sequence[Replacement]:
 
 
 def _revision_without_the_place() -> Sequence[Replacement]:
-    def run_writes(self: Execution, batch: Any, revision: int, start: int, end: int, replies: Any) -> None:
+    def run_writes(self: Executor, batch: Any, revision: int, start: int, end: int, replies: Any) -> None:
         for place in range(start, end):
             original(self, batch, revision - place, place, place + 1, replies)
 
-    original = Execution._run_writes
-    return [(Execution, "_run_writes", run_writes)]
+    original = Executor._run_writes
+    return [(Executor, "_run_writes", run_writes)]
 
 
 # -- Compaction and snapshots --------------------------------------------------------------------------
@@ -555,13 +555,13 @@ def _install_rolls_back() -> Sequence[Replacement]:
 
 
 def _quorum_of_the_old_alone() -> Sequence[Replacement]:
-    def prepare(self: Electorate, configuration: Configuration | None) -> None:
+    def prepare(self: Quorum, configuration: Configuration | None) -> None:
         original(self, configuration)
         if configuration is not None and configuration.old_voters:
             self._groups[:] = [configuration.old_voters]
 
-    original = Electorate.__init__
-    return [(Electorate, "__init__", prepare)]
+    original = Quorum.__init__
+    return [(Quorum, "__init__", prepare)]
 
 
 def _no_joint_phase() -> Sequence[Replacement]:

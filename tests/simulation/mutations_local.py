@@ -20,7 +20,7 @@ from respraft.replica.command_group import Client
 from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
-from respraft.server.clients.blocking import KEYS_BYTES_MAX, Name, Waiter, WaitingRoom
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, BlockedClient, BlockedClients, Name
 from respraft.server.runtime.deferred import Deferred
 from tests.simulation.mutations import Mutation, Replacement
 
@@ -53,7 +53,9 @@ _CROWD: Final = {**_OWN_SIZES, "nodes": 1, "workers": 30, "think_ms": 20}
 def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
     """Run the commands of blocked clients on the node's own state before they are tried, and undo them."""
 
-    def serve_queue(self: WaitingRoom, name: Name, queue: dict[Waiter, None], index: int = 0) -> None:
+    def serve_queue(
+        self: BlockedClients, name: Name, queue: dict[BlockedClient, None], index: int = 0
+    ) -> None:
         execution = self._owner._node.machine._execution
         context, keyspace = execution._context, execution._keyspace
         number, writable = keyspace.number, keyspace._tally.writable
@@ -72,8 +74,8 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
         keyspace.number, keyspace._tally.writable = number, writable
         original(self, name, queue, index)
 
-    original = WaitingRoom._serve_queue
-    return WaitingRoom, "_serve_queue", serve_queue
+    original = BlockedClients._serve_queue
+    return BlockedClients, "_serve_queue", serve_queue
 
 
 def _stale_maps_are_evicted_by_prefix() -> Sequence[Replacement]:
@@ -165,7 +167,7 @@ def _tables_are_hashed_by_address() -> Sequence[Replacement]:
 
 def _refused_consumers_stay() -> Sequence[Replacement]:
     def wait(
-        self: WaitingRoom, client: Client, database: int, definition: Definition, args: Args
+        self: BlockedClients, client: Client, database: int, definition: Definition, args: Args
     ) -> Deferred:
         if args[0] != b"XREADGROUP":
             return original(self, client, database, definition, args)
@@ -176,31 +178,33 @@ def _refused_consumers_stay() -> Sequence[Replacement]:
             raise ReplyError("ERR", "clients of this node wait for too many keys")
         return reply
 
-    original = WaitingRoom.wait
-    return [(WaitingRoom, "wait", wait)]
+    original = BlockedClients.wait
+    return [(BlockedClients, "wait", wait)]
 
 
 def _a_try_has_one_key() -> Sequence[Replacement]:
-    def try_one(self: WaitingRoom, waiter: Waiter, name: Name | None = None, names: Any = None) -> None:
+    def try_one(
+        self: BlockedClients, waiter: BlockedClient, name: Name | None = None, names: Any = None
+    ) -> None:
         original(self, waiter, name, names if name is None else [name])
 
-    original = WaitingRoom._try
-    return [(WaitingRoom, "_try", try_one)]
+    original = BlockedClients._try
+    return [(BlockedClients, "_try", try_one)]
 
 
 def _nil_without_a_barrier() -> Sequence[Replacement]:
-    def end(self: WaitingRoom, waiter: Waiter) -> None:
+    def end(self: BlockedClients, waiter: BlockedClient) -> None:
         if waiter.tried is None and waiter.waited:
             self._finish(waiter, NULL_ARRAY)
         else:
             original(self, waiter)
 
-    original = WaitingRoom._end
-    return [(WaitingRoom, "_end", end)]
+    original = BlockedClients._end
+    return [(BlockedClients, "_end", end)]
 
 
 def _pushes_of_other_nodes_wake_nobody() -> Sequence[Replacement]:
-    return [(WaitingRoom, "on_effects", lambda _self, _effects: None)]
+    return [(BlockedClients, "on_effects", lambda _self, _effects: None)]
 
 
 _RECOUNT: Final = "check_tally"

@@ -19,7 +19,7 @@ from respraft.raft.progress import Progress
 from respraft.raft.ready import RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.compaction import Compaction
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.session import Session, SessionTable
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import META_PREFIX
@@ -126,7 +126,9 @@ def _cut_without_a_flush() -> Sequence[Replacement]:
 
 
 def _sent_again_after_the_session_was_lost() -> Sequence[Replacement]:
-    def installed(self: Origin, session: Session | None, now_ms: float) -> tuple[list[Answer], list[object]]:
+    def installed(
+        self: Proposer, session: Session | None, now_ms: float
+    ) -> tuple[list[Answer], list[object]]:
         for batch in self._outstanding:
             batch.sequence = 0
         self._waiting.extendleft(reversed(self._outstanding))
@@ -138,7 +140,7 @@ def _sent_again_after_the_session_was_lost() -> Sequence[Replacement]:
             self._sent = self._applied
         return [], []
 
-    return [(Origin, "installed", installed)]
+    return [(Proposer, "installed", installed)]
 
 
 def _base_has_no_term() -> Sequence[Replacement]:

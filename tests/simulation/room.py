@@ -1,15 +1,16 @@
-"""The blocked clients of one life: production's `WaitingRoom`, with the part of the server that it needs."""
+"""The blocked clients of one life: production's `BlockedClients`, with the part of the server that it
+needs."""
 
 from collections.abc import Callable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.ready_keys import Stocks
+from respraft.engine.ready_keys import ReadyKeys
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, WaitingRoom
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, BlockedClients
 from respraft.server.runtime.effect_queue import EffectQueue
 from tests.simulation.process import SimulatedLoop
 
@@ -43,7 +44,7 @@ class Room:
             call_soon=loop.call_soon,
         )
         rng = node.rng
-        self.waiting = WaitingRoom(
+        self.waiting = BlockedClients(
             self,
             self.effects,
             self,
@@ -85,6 +86,6 @@ class Room:
         """Return an error whose code names the refusal."""
         return ReplyError(refusal.name, "refused")
 
-    def stocks(self) -> Stocks:
+    def stocks(self) -> ReadyKeys:
         """See `waiting.Owner`."""
         return self._node.machine.stocks(self._node.replica.log_time_ms)

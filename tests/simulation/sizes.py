@@ -150,7 +150,7 @@ def of_a_run(sizes: Sizes) -> Iterator[None]:
         with (
             patch.object(script_cache.Scripts.__init__, "__defaults__", of_scripts),
             patch.object(
-                once_replies.Executed.__init__, "__defaults__", (once_replies.GENERATION_BYTES_MAX,)
+                once_replies.OnceReplies.__init__, "__defaults__", (once_replies.GENERATION_BYTES_MAX,)
             ),
         ):
             yield

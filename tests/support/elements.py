@@ -40,7 +40,7 @@ _COLLECTIONS: Final = {
 """By key."""
 
 
-class Elements:
+class MemberRows:
     """Several threads may use it."""
 
     def __init__(self) -> None:

@@ -43,7 +43,7 @@ from respraft.engine.effects import (
 )
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction
-from respraft.engine.ready_keys import Stocks
+from respraft.engine.ready_keys import ReadyKeys
 from respraft.keyspace.record import LIST, SORTED_SET, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
@@ -70,7 +70,7 @@ WORD_BYTES: Final = 50
 """Memory for each word of its command, without the word's text."""
 
 
-class Waiter:
+class BlockedClient:
     """A client that waits."""
 
     __slots__ = (
@@ -162,9 +162,9 @@ class Request:
 
     def __init__(
         self,
-        waiters: list[Waiter],
-        answered: Callable[[list[Waiter], Answer], None],
-        failed: Callable[[list[Waiter]], None],
+        waiters: list[BlockedClient],
+        answered: Callable[[list[BlockedClient], Answer], None],
+        failed: Callable[[list[BlockedClient]], None],
     ) -> None:
         self.waiters = waiters
         self._answered = answered
@@ -238,7 +238,7 @@ TRIES_MAX: Final = 256
 PORTION_MAX: Final = 5_000
 """Elements that these clients take together, plus the keys that they name: about 10 ms of work."""
 
-TOGETHER_BYTES_MAX: Final = 16 << 20
+BATCH_BYTES_MAX: Final = 16 << 20
 """Memory of the clients whose tries may be one transaction."""
 
 BARRIER_PAUSE_S: Final = 0.01
@@ -273,10 +273,10 @@ class Owner(Protocol):
 
     def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
-    def stocks(self) -> Stocks: ...
+    def stocks(self) -> ReadyKeys: ...
 
 
-class WaitingRoom:
+class BlockedClients:
     """The waiting clients of a node. Implements `EffectReceiver`."""
 
     def __init__(
@@ -297,16 +297,16 @@ class WaitingRoom:
         self._meter = meter
         self._clock_s = clock_s
         # For each key and queue those who wait; the first one has waited longest.
-        self._queues: dict[Name, dict[QueueName, dict[Waiter, None]]] = {}
+        self._queues: dict[Name, dict[QueueName, dict[BlockedClient, None]]] = {}
         # For `_serve_changed`. Each queue has the log index of the effect that has changed it, or 0.
         self._changed: OrderedDict[tuple[Name, QueueName], int] = OrderedDict()
         self._serves = False  # `_serve_changed` is going to run.
-        self._by_client: dict[Client, Waiter] = {}
+        self._by_client: dict[Client, BlockedClient] = {}
         self._keys_bytes = 0
         self._keys_max = keys_max
         self._keys_bytes_max = keys_bytes_max
         self._checks = False  # `_check` is going to run.
-        self._new: dict[Waiter, None] = {}  # They need a barrier.
+        self._new: dict[BlockedClient, None] = {}  # They need a barrier.
         self._barriers_left = BARRIERS_AT_ONCE  # If it is lower, `_allow_barrier` is going to run.
 
     def __len__(self) -> int:
@@ -330,7 +330,7 @@ class WaitingRoom:
         """
         assert definition.waits is not None, "the caller has checked this"
         timeout_ms = definition.waits.timeout(args)
-        waiter = Waiter(client, database, definition, args)
+        waiter = BlockedClient(client, database, definition, args)
         if waiter.key_count > self._keys_max:
             raise ReplyError("ERR", f"too many keys: a client can wait for at most {self._keys_max}")
         if len(args) > 2 * waiter.key_count + OPTIONS_MAX:
@@ -445,7 +445,7 @@ class WaitingRoom:
 
     # -- New clients, and timeouts -------------------------------------------------------------------
 
-    def _begin(self, waiter: Waiter) -> None:
+    def _begin(self, waiter: BlockedClient) -> None:
         """Try a new client, or let it wait for a barrier."""
         if self._needs_try(waiter):
             self._try_new(waiter)
@@ -454,14 +454,14 @@ class WaitingRoom:
             if self._barriers_left:
                 self._ask_for_new()
 
-    def _try_new(self, waiter: Waiter) -> None:
+    def _try_new(self, waiter: BlockedClient) -> None:
         """Try a new client, but first those in front of it. Their effect may still be queued."""
         if any(len(self._queues[name][waiter.queue]) > 1 for name in waiter.keys):
             self._serve_with(waiter)
         if _is_idle(waiter):
             self._try(waiter)
 
-    def _needs_try(self, waiter: Waiter) -> bool:
+    def _needs_try(self, waiter: BlockedClient) -> bool:
         """Tell whether a new client would have a reply now. Only a try tells XREAD what `$` means."""
         stocks = self._owner.stocks()
         if waiter.reads or not waiter.takes or stocks.has_no_room_for(waiter.definition):
@@ -486,13 +486,13 @@ class WaitingRoom:
             self._loop.call_later(BARRIER_PAUSE_S, self._allow_barrier)
         self._ask_for_new()
 
-    def _end(self, waiter: Waiter) -> None:
+    def _end(self, waiter: BlockedClient) -> None:
         """The time of a client is over. Look for the last time, behind a barrier."""
         waiter.late = True
         if waiter.tried is None:
             self._submit(Request([waiter], partial(self._look, late=True), self._fail), [], [])
 
-    def _look(self, waiters: list[Waiter], answer: Answer, *, late: bool) -> None:
+    def _look(self, waiters: list[BlockedClient], answer: Answer, *, late: bool) -> None:
         """Look at the keys of clients behind a barrier. `late`: it was requested after their timeout."""
         for waiter in waiters:
             if not _is_idle(waiter) or (not late and (waiter.waited or waiter.late)):
@@ -506,7 +506,7 @@ class WaitingRoom:
             else:
                 self._keep(waiter)
 
-    def _look_last(self, waiter: Waiter) -> None:
+    def _look_last(self, waiter: BlockedClient) -> None:
         """Give a client nil if its keys have nothing, not even for those who have waited longer."""
         self._serve_with(waiter)
         if _is_idle(waiter):
@@ -516,7 +516,7 @@ class WaitingRoom:
             else:
                 self._finish(waiter, NULL_ARRAY)
 
-    def _keep(self, waiter: Waiter) -> None:
+    def _keep(self, waiter: BlockedClient) -> None:
         """Let a client wait that has found nothing."""
         waiter.waited = True
         if waiter.group is not None and not self._checks:
@@ -544,7 +544,7 @@ class WaitingRoom:
                 self._changed.setdefault((name, queue_name), index)
         self._serve_changed()
 
-    def _serve_with(self, waiter: Waiter) -> None:
+    def _serve_with(self, waiter: BlockedClient) -> None:
         """Do what `_serve` does, but only for one client and for those that compete with it."""
         for name in waiter.keys:
             if not waiter.reply.resolved:
@@ -577,7 +577,7 @@ class WaitingRoom:
         finally:
             self._schedule()
 
-    def _serve_queue(self, name: Name, queue: dict[Waiter, None], index: int = 0) -> None:
+    def _serve_queue(self, name: Name, queue: dict[BlockedClient, None], index: int = 0) -> None:
         """Try the clients of a queue that would find something. `index`: of the entry that has changed it."""
         stocks = self._owner.stocks()
         first = next(iter(queue))
@@ -589,7 +589,7 @@ class WaitingRoom:
         for waiter in due:
             self._try(waiter, name, _keys_to_try(stocks, waiter))
 
-    def _due(self, stocks: Stocks, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
+    def _due(self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]) -> list[BlockedClient]:
         """Return the clients of a queue for whom the key has elements, without those that are tried.
 
         If there are many, the others follow when these have their replies.
@@ -597,7 +597,7 @@ class WaitingRoom:
         first = next(iter(queue))
         if first.group is not None and _stock(stocks, first, name, 0) is None:
             return self._end_consumers(stocks, name, queue)
-        places: dict[Waiter, int] = {}  # How many elements go to the clients in front of each one.
+        places: dict[BlockedClient, int] = {}  # How many elements go to the clients in front of each one.
         taken = keys = 0
         for number, waiter in enumerate(queue):
             if len(places) == TRIES_MAX or taken + keys >= PORTION_MAX or number >= PORTION_MAX:
@@ -613,7 +613,9 @@ class WaitingRoom:
         stock = _stock(stocks, first, name, max(places.values()) + 1) or 0
         return [waiter for waiter, place in places.items() if place < stock]
 
-    def _end_consumers(self, stocks: Stocks, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
+    def _end_consumers(
+        self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+    ) -> list[BlockedClient]:
         """End the wait for a consumer group that is gone. Return the new clients, whose error the log gives.
 
         The state is newer than the one in which the others were blocked. So they need no further barrier.
@@ -623,10 +625,12 @@ class WaitingRoom:
             self._finish(waiter, error)
         return [waiter for waiter in queue if waiter.tried is None]
 
-    def _due_readers(self, stocks: Stocks, name: Name, queue: dict[Waiter, None]) -> list[Waiter]:
+    def _due_readers(
+        self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+    ) -> list[BlockedClient]:
         """Return readers that would find something. If there are many, the others follow in the next pass."""
         finds: dict[bytes, bool] = {}  # By id. Most readers have the same one.
-        due: list[Waiter] = []
+        due: list[BlockedClient] = []
         keys = 0
         for waiter in queue:
             if len(due) == TRIES_MAX or keys >= PORTION_MAX:
@@ -643,7 +647,7 @@ class WaitingRoom:
 
     # -- Tries ---------------------------------------------------------------------------------------
 
-    def _try(self, waiter: Waiter, name: Name | None = None, names: list[Name] | None = None) -> None:
+    def _try(self, waiter: BlockedClient, name: Name | None = None, names: list[Name] | None = None) -> None:
         """Submit the command of a client.
 
         Args:
@@ -659,7 +663,7 @@ class WaitingRoom:
         else:
             self._submit(request, [attributed(waiter.client.user, waiter.definition, args)], [])
 
-    def _try_first_filled(self, stocks: Stocks, name: Name, due: list[Waiter], index: int) -> bool:
+    def _try_first_filled(self, stocks: ReadyKeys, name: Name, due: list[BlockedClient], index: int) -> bool:
         """Let a key serve blocked clients before the keys that the same entry has filled later, as in Redis.
 
         The tries are one transaction that watches these keys. If one of them changes meanwhile, the clients
@@ -679,7 +683,7 @@ class WaitingRoom:
             return False
         if any(stocks.revision_of(*each) >> PLACE_BITS != index for each in (name, *filled)):
             return False
-        if sum([waiter.memory_bytes for waiter in due]) > TOGETHER_BYTES_MAX:
+        if sum([waiter.memory_bytes for waiter in due]) > BATCH_BYTES_MAX:
             return False
         commands: list[Args] = []
         watched = {name: None}
@@ -693,7 +697,10 @@ class WaitingRoom:
         return True
 
     def _request(
-        self, waiters: list[Waiter], name: Name | None, answered: Callable[[list[Waiter], Answer], None]
+        self,
+        waiters: list[BlockedClient],
+        name: Name | None,
+        answered: Callable[[list[BlockedClient], Answer], None],
     ) -> Request:
         """Return the request for a try, and mark its clients as tried."""
         request = Request(waiters, answered, self._fail)
@@ -708,21 +715,21 @@ class WaitingRoom:
         if refusal is not None:
             self._loop.call_soon(partial(give, [Answer(request, 1, (), refusal)]))
 
-    def _withdraw(self, waiter: Waiter) -> bool:
+    def _withdraw(self, waiter: BlockedClient) -> bool:
         """Drop the try of a client if that is still possible. Tell whether a try that writes was dropped."""
         request = waiter.tried
         return request is not None and len(request.waiters) == 1 and self._owner.withdraw(request)
 
     # -- Replies -------------------------------------------------------------------------------------
 
-    def _answered_together(self, waiters: list[Waiter], answer: Answer) -> None:
+    def _answered_together(self, waiters: list[BlockedClient], answer: Answer) -> None:
         """Take the reply to the transaction of `_try_first_filled`."""
         result = None if answer.refusal is not None else answer.replies[0]
         replies = result if isinstance(result, list) else [NULL_ARRAY] * len(waiters)
         for waiter, reply in zip(waiters, replies, strict=True):
             self._answered([waiter], Answer(answer.client, 1, [reply], answer.refusal))
 
-    def _answered(self, waiters: list[Waiter], answer: Answer) -> None:
+    def _answered(self, waiters: list[BlockedClient], answer: Answer) -> None:
         """Take the reply to a try."""
         [waiter] = waiters
         waiter.tried = None
@@ -733,7 +740,7 @@ class WaitingRoom:
         else:
             self._take(waiter, answer.replies[0])
 
-    def _refused(self, waiter: Waiter, refusal: Refusal) -> None:
+    def _refused(self, waiter: BlockedClient, refusal: Refusal) -> None:
         """Continue after a try or a barrier that was refused."""
         if refusal not in _NOT_EXECUTED:
             self._finish(waiter, self._owner.refusal_error(refusal))
@@ -744,7 +751,7 @@ class WaitingRoom:
         else:
             self._loop.call_later(RETRY_S, self._retry, waiter)
 
-    def _retry(self, waiter: Waiter) -> None:
+    def _retry(self, waiter: BlockedClient) -> None:
         """Continue after a try that was not executed."""
         if not _is_idle(waiter):
             return
@@ -753,7 +760,7 @@ class WaitingRoom:
         else:
             self._begin(waiter)
 
-    def _take(self, waiter: Waiter, reply: Reply) -> None:
+    def _take(self, waiter: BlockedClient, reply: Reply) -> None:
         if not waiter.waited and isinstance(reply, Later):
             waiter.args = reply.args
         elif waiter.waited and isinstance(reply, ReplyError):
@@ -771,7 +778,7 @@ class WaitingRoom:
             if waiter.late and not waiter.reply.resolved:
                 self._end(waiter)
 
-    def _late_error(self, waiter: Waiter, error: ReplyError) -> Reply:
+    def _late_error(self, waiter: BlockedClient, error: ReplyError) -> Reply:
         """Return the reply to a blocked client, as Redis has it if a key is not what it was."""
         if error.code not in ("NOGROUP", "WRONGTYPE"):
             return error
@@ -785,14 +792,14 @@ class WaitingRoom:
                 return error
         return NULL_ARRAY  # The client waits until its key has the right type again.
 
-    def _fail(self, waiters: list[Waiter]) -> None:
+    def _fail(self, waiters: list[BlockedClient]) -> None:
         """End the wait of clients after an exception. Nothing else may be going to serve them."""
         for waiter in waiters:
             if not waiter.reply.resolved:
                 self._withdraw(waiter)
                 self._finish(waiter, _FAILED)
 
-    def _finish(self, waiter: Waiter, reply: Reply) -> None:
+    def _finish(self, waiter: BlockedClient, reply: Reply) -> None:
         """Remove a client, and give it its reply."""
         if waiter.timer is not None:
             waiter.timer.cancel()
@@ -816,12 +823,12 @@ class WaitingRoom:
         waiter.reply.resolve(reply)
 
 
-def _is_idle(waiter: Waiter) -> bool:
+def _is_idle(waiter: BlockedClient) -> bool:
     """Tell whether a client has neither its reply nor a try under way."""
     return waiter.tried is None and not waiter.reply.resolved
 
 
-def _stock(stocks: Stocks, waiter: Waiter, name: Name, most: int) -> int | None:
+def _stock(stocks: ReadyKeys, waiter: BlockedClient, name: Name, most: int) -> int | None:
     """Return how many elements a key has for a client. Entries of a stream are counted up to `most`.
 
     Returns:
@@ -835,7 +842,7 @@ def _stock(stocks: Stocks, waiter: Waiter, name: Name, most: int) -> int | None:
     return None if after is None else stocks.entries_after(*name, after, most)
 
 
-def _keys_to_try(stocks: Stocks, waiter: Waiter) -> list[Name] | None:
+def _keys_to_try(stocks: ReadyKeys, waiter: BlockedClient) -> list[Name] | None:
     """Return the keys of a blocked client without those of another type. None: all of its keys."""
     if len(waiter.keys) == 1 or not waiter.waited or waiter.group is not None:
         return None
@@ -843,12 +850,12 @@ def _keys_to_try(stocks: Stocks, waiter: Waiter) -> list[Name] | None:
     return None if len(names) == len(waiter.keys) else names
 
 
-def _keys_in_front(waiter: Waiter, name: Name) -> list[Name]:
+def _keys_in_front(waiter: BlockedClient, name: Name) -> list[Name]:
     """Return the keys that the command of a client names before this one."""
     return list(takewhile(name.__ne__, waiter.keys))
 
 
-def _next_taker(queue: dict[Waiter, None], kind: int) -> Waiter | None:
+def _next_taker(queue: dict[BlockedClient, None], kind: int) -> BlockedClient | None:
     """Return the first client of a queue that is not tried yet, if it takes elements of this type."""
     for place, waiter in enumerate(queue):
         if waiter.reads or waiter.waits.type != kind or place == TRIES_MAX:
@@ -858,7 +865,7 @@ def _next_taker(queue: dict[Waiter, None], kind: int) -> Waiter | None:
     return None
 
 
-def _denial(waiter: Waiter) -> ReplyError | None:
+def _denial(waiter: BlockedClient) -> ReplyError | None:
     """Return an error if the ACL that this node knows forbids the command. The log checks writes itself."""
     user = waiter.client.user
     denial = None if user.may_do_all else user.denial(waiter.definition, waiter.args)

@@ -99,7 +99,7 @@ class Transaction:
                 self.selected = parse_database(args[1])
         return QUEUED
 
-    def add_alike(self, definition: Definition, commands: list[Args]) -> bool:
+    def add_uniform(self, definition: Definition, commands: list[Args]) -> bool:
         """Append commands with one definition that run on the keyspace. Return False if one is refused."""
         if definition.flags & NO_MULTI:
             return False

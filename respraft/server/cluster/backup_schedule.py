@@ -45,7 +45,7 @@ class _Stopped(Exception):
     """The node stops."""
 
 
-class Backups:
+class BackupSchedule:
     def __init__(
         self,
         config: BackupConfig,

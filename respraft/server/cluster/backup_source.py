@@ -43,7 +43,7 @@ class Snapshots(Protocol):
     def remove_snapshot(self, files: StateFiles) -> None: ...
 
 
-class Downloads:
+class BackupSource:
     """Create it on the event loop."""
 
     def __init__(self, snapshots: Snapshots) -> None:

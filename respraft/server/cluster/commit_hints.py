@@ -15,14 +15,14 @@ from operator import or_
 from typing import Final
 
 from respraft.engine.effect_types import Effect
-from respraft.node.interface import EffectReceiver, NoticeReceiver
+from respraft.node.interface import BusReceiver, EffectReceiver
 from respraft.raft.message import NOBODY, NodeId
 from respraft.server.runtime.effect_queue import EffectQueue
 
 _KINDS: Final = struct.Struct("<I")
 
 
-class Interests(EffectReceiver, NoticeReceiver):
+class CommitHints(EffectReceiver, BusReceiver):
     def __init__(
         self,
         effects: EffectQueue,
@@ -55,7 +55,7 @@ class Interests(EffectReceiver, NoticeReceiver):
         self._followers, self._repeated = self._repeated, {}
         self._listen()
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the interests of a follower."""
         if len(data) != _KINDS.size:
             raise ValueError(f"it has {len(data)} bytes instead of {_KINDS.size}")

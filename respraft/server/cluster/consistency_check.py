@@ -29,7 +29,7 @@ import msgspec
 from msgspec import Meta
 
 from respraft import version as build
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
@@ -197,7 +197,7 @@ def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeI
     return others[(failed - 1) % len(others)] if failed and others else NOBODY
 
 
-class Comparing(NoticeReceiver):
+class ConsistencyCheck(BusReceiver):
     def __init__(
         self,
         node: ConsensusNode[Any],
@@ -257,17 +257,17 @@ class Comparing(NoticeReceiver):
         """Stop the thread."""
         self._digests.close()
 
-    # -- NoticeReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`. If a digest is lost, the next comparison has another one."""
+        """See `BusReceiver`. If a digest is lost, the next comparison has another one."""
         self._connected.add(peer)
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`. The digest of a node stays what it was."""
+        """See `BusReceiver`. The digest of a node stays what it was."""
         self._connected.discard(peer)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the digest of another node, or send it a snapshot. Raises ValueError if it makes no sense."""
         if data == WANTED:
             state = self._node.replica.status()

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from respraft.engine.definition import Args
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.replies import Reply
 from respraft.server.cluster.wait_replicas import Loop
@@ -54,7 +54,7 @@ class _Question:
         self.reply = Deferred()
 
 
-class Everywhere(NoticeReceiver):
+class FanOut(BusReceiver):
     def __init__(
         self,
         loop: Loop,
@@ -97,19 +97,19 @@ class Everywhere(NoticeReceiver):
         self._loop.call_later(WAIT_S, self._finish, self._last)
         return question.reply
 
-    # -- NoticeReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._peers.add(peer)
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._peers.discard(peer)
         for number in list(self._questions):
             self._has_answered(number, peer)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Answer the question of another node, or take its answer."""
         try:
             kind, number, after, content = _decode(data)

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
 from respraft.server.cluster.consistency_check import VERSION_CHARACTERS_MAX, judge
@@ -53,7 +53,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Report).decode
 
 
-class Divergence(NoticeReceiver):
+class FingerprintCheck(BusReceiver):
     """Reports the fingerprints of this node, and judges those of its peers."""
 
     def __init__(
@@ -110,17 +110,17 @@ class Divergence(NoticeReceiver):
         self.undecided = bool(overdue)
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`. The peer has missed what was sent so far."""
+        """See `BusReceiver`. The peer has missed what was sent so far."""
         self._connected.add(peer)
         self._reported = 0
         self._disputes.clear()
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._connected.discard(peer)
         self._differing.pop(peer, None)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the fingerprint of another node. Raises ValueError if it makes no sense."""
         if data == GIVEN_UP:  # This node may not have all the fingerprints that have decided.
             self._found_wrong(sender)

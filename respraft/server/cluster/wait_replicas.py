@@ -11,7 +11,7 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
-from respraft.node.interface import NoticeReceiver
+from respraft.node.interface import BusReceiver
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
@@ -46,7 +46,7 @@ class _Wait:
         self.timer: asyncio.Handle | None = None
 
 
-class Copies(NoticeReceiver):
+class ReplicaWaits(BusReceiver):
     def __init__(
         self,
         loop: Loop,
@@ -113,17 +113,17 @@ class Copies(NoticeReceiver):
         for client in list(self._waits):
             self._finish(client)
 
-    # -- NoticeReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._positions[peer] = 0
 
     def link_down(self, peer: NodeId) -> None:
-        """See `NoticeReceiver`."""
+        """See `BusReceiver`."""
         self._positions.pop(peer, None)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Answer the question of another node, or take its answer."""
         if not data:
             self._tell(sender, _INDEX.pack(self._applied_index()))

@@ -262,7 +262,7 @@ def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
 
 def run_for_others(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:
-    """Run the command of another node's client for the clients of this node. See `Everywhere`."""
+    """Run the command of another node's client for the clients of this node. See `FanOut`."""
     name = args[1].lower() if len(args) > 2 else b"list"
     try:
         if name == b"kill":

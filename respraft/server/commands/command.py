@@ -96,7 +96,7 @@ def _uses(table: CommandTable, words: list[bytes]) -> list[KeyUse]:
         raise ReplyError("ERR", "Invalid command specified")
     if not definition.keys.step and definition.more_keys is None:
         raise ReplyError("ERR", "The command has no key arguments")
-    if not definition.words_min <= len(words) <= definition.words_max:
+    if not definition.args_min <= len(words) <= definition.args_max:
         raise ReplyError("ERR", "Invalid number of arguments specified for command")
     if keys_of(definition, words):
         return key_uses(definition, words)

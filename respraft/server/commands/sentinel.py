@@ -210,7 +210,7 @@ LOOK_S: Final = 0.1
 """How often this node looks who leads, while somebody has subscribed to anything."""
 
 
-class LeaderNews:
+class SwitchMasterEvents:
     """Publishes each change of the leader to the subscribers of this node."""
 
     def __init__(

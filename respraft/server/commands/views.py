@@ -21,7 +21,7 @@ from respraft.resp.replies import Reply
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking, TrackingTable
-from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -29,7 +29,7 @@ from respraft.server.runtime.scheduler import LongWork
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.rates import Lately
+from respraft.server.stats.rates import Rates
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import Counters, DatabaseSize, NodeStatus, SnapshotStatus
 
@@ -324,7 +324,7 @@ class ServerView(Protocol):
         ...
 
     @property
-    def history(self) -> History:
+    def history(self) -> ChangeFeed:
         """The last changes of keys, for RAFT.WATCH."""
         ...
 
@@ -458,7 +458,7 @@ class ServerView(Protocol):
         ...
 
     @property
-    def lately(self) -> Lately:
+    def lately(self) -> Rates:
         """What was counted in the last second."""
         ...
 

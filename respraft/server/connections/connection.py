@@ -177,7 +177,7 @@ class ClientConnection(ClientSocket):
         self.last_active_ms = self._owner.now_ms
         self.input_bytes += len(data)
         if self._stranger:
-            data = self._hear_stranger(data)
+            data = self._read_unauthenticated(data)
             if not data:
                 return
         queue = self._queue
@@ -202,7 +202,7 @@ class ClientConnection(ClientSocket):
         self.end_wait()
         return self.in_flight or not self._queue.empty
 
-    def _hear_stranger(self, data: bytes) -> bytes:
+    def _read_unauthenticated(self, data: bytes) -> bytes:
         """Execute commands until the client has logged in. Return the data after the password.
 
         The commands are parsed one by one, because other limits apply to the data after the password.

@@ -27,7 +27,7 @@ from respraft.engine.definition import CALLS, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, encode_transaction
 from respraft.engine.table import CommandTable
-from respraft.replica.columns import ALIKE_MIN, columns_of
+from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
@@ -110,7 +110,7 @@ GROUP_REPLY_BYTES: Final = 1 << 20
 """Replies to a group are large if they are longer than this."""
 
 
-ALIKE_MAX: Final = 1024
+UNIFORM_MAX: Final = 1024
 """Commands of a transaction that are compared at a time."""
 
 SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
@@ -296,7 +296,7 @@ class RequestQueue:
         plain = user.name == DEFAULT
         self.announced = []
         end = min(len(queue), start + (1 if alone else self._group_max))
-        if end - start >= ALIKE_MIN and plain and user.may_do_all and not self.checks_each:
+        if end - start >= UNIFORM_MIN and plain and user.may_do_all and not self.checks_each:
             whole_group = self._uniform_group(client, start, end)
             if whole_group is not None:
                 return whole_group, end - start
@@ -389,7 +389,7 @@ class RequestQueue:
             may_be_many = client.user.may_do_all and not self.checks_each and _may_be_many(definition)
             alike = self._alike_from(position) if may_be_many else []
             if alike:
-                if not transaction.add_alike(definition, alike):
+                if not transaction.add_uniform(definition, alike):
                     return None
                 last = definition
                 position += len(alike) - 1
@@ -409,7 +409,7 @@ class RequestQueue:
         queue = self.commands
         if position + 1 == len(queue) or queue[position + 1][0] != queue[position][0]:
             return []
-        commands = queue[position : position + ALIKE_MAX]
+        commands = queue[position : position + UNIFORM_MAX]
         lengths = list(map(len, commands))
         if 1 in lengths:  # As in EXEC.
             del commands[lengths.index(1) :]

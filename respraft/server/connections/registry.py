@@ -27,14 +27,14 @@ from respraft.server.clients.tracking import TrackingTable
 from respraft.server.cluster.fanout import client_id
 from respraft.server.commands.views import LocalReply
 from respraft.server.connections.connection import ClientConnection
-from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.output_limits import SlowReaders
-from respraft.server.runtime.scheduler import LongWork, Turns
+from respraft.server.runtime.output_limits import OutputLimits
+from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.rates import Lately
+from respraft.server.stats.rates import Rates
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import Counters
 
@@ -51,7 +51,7 @@ class Connections(ABC):
     effects: EffectQueue
     subscriptions: Subscriptions
     tracking: TrackingTable
-    history: History
+    history: ChangeFeed
     monitors: Monitors
 
     def __init__(self, config: ClientConfig, table: CommandTable, meter: Meter | None = None) -> None:
@@ -70,7 +70,7 @@ class Connections(ABC):
         self.local_commands = 0
         self.held_bytes = 0
         self._loop = asyncio.get_running_loop()
-        self.turns = Turns(self._loop.call_soon)
+        self.turns = Scheduler(self._loop.call_soon)
         self.long_work = LongWork(self.turns)
         self._clients: dict[int, ClientConnection] = {}
         self.accounts = Accounts(
@@ -84,7 +84,7 @@ class Connections(ABC):
         self.errors = ErrorCounts()
         meter = meter or Meter(time.perf_counter)
         self.slow_log = SlowLog(meter, lambda: self.client_config, time.time, self._loop.call_soon)
-        self.slow_readers = SlowReaders(
+        self.slow_readers = OutputLimits(
             lambda: self.client_config, time_s=time.monotonic, warn=self.limited_log.warn
         )
         self.gate = Gate(config, table, self.accounts)
@@ -93,7 +93,7 @@ class Connections(ABC):
         self._last_client = 0
         self.pause = Pause(self._loop, self._renew_checks)
         self._gone = Counters()
-        self.lately = Lately(self.totals, time.monotonic)
+        self.lately = Rates(self.totals, time.monotonic)
         self._late: list[Answer] = []
         self._paused: dict[int, ClientConnection] = {}  # Are not read: too many writes wait.
         self._limits = RequestLimits(

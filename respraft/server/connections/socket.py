@@ -33,10 +33,10 @@ from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.commands.views import LocalReply
 from respraft.server.connections.pipeline import RequestQueue
-from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.scheduler import Turns
+from respraft.server.runtime.scheduler import Scheduler
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.slowlog import SlowLog
 
@@ -49,12 +49,12 @@ class Owner(Protocol):
     accounts: Accounts
     gate: Gate
     limited_log: LimitedLog
-    turns: Turns
+    turns: Scheduler
     effects: EffectQueue
     subscriptions: Subscriptions
     pause: Pause
     tracking: TrackingTable
-    history: History
+    history: ChangeFeed
     errors: ErrorCounts
     slow_log: SlowLog
     held_bytes: int

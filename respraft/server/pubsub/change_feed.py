@@ -121,7 +121,7 @@ class _Watch:
         """Changes since the client's last message."""
 
 
-class History(EffectReceiver):
+class ChangeFeed(EffectReceiver):
     """The last changes on this node, and the clients that watch them."""
 
     def __init__(

@@ -78,7 +78,7 @@ def present_setting(settings: Mapping[str, int], config: ClientConfig) -> str:
     return "".join([letter for bit, letter in enumerate(_BITS) if number & 2 << bit])
 
 
-class KeyEvents(EffectReceiver):
+class KeyspaceNotifications(EffectReceiver):
     """Publishes the key events of this node."""
 
     def __init__(self, setting: Callable[[], str], effects: EffectQueue) -> None:

@@ -24,7 +24,7 @@ SHARD_CHANNEL: Final = 2
 NAMES_MAX: Final = 1000
 """Names in one notice, so that it stays short."""
 
-NOTICE_BYTES_MAX: Final = 256 << 10
+BUS_MESSAGE_BYTES_MAX: Final = 256 << 10
 """Longer notices are not read. To compile the patterns of a notice takes 0.3 s at worst."""
 
 NAME_BYTES_MAX: Final = PATTERN_BYTES_MAX
@@ -57,7 +57,7 @@ class _Names:
         self.patterns = Patterns(share=2)
 
 
-class Neighbours:
+class RemoteSubscribers:
     """The subscribers of the other nodes."""
 
     def __init__(
@@ -113,9 +113,9 @@ class Neighbours:
         """Forget the subscribers of a node. It tells them again when the link comes back."""
         self._nodes.pop(peer, None)
 
-    def on_notice(self, sender: NodeId, data: bytes) -> None:
+    def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the numbers that a node tells. Raises ValueError if it makes no sense."""
-        if len(data) > NOTICE_BYTES_MAX:
+        if len(data) > BUS_MESSAGE_BYTES_MAX:
             return  # Release 0.1.0 sends such notices if clients subscribe to many long names.
         try:
             changes = _decode(data)
@@ -199,7 +199,7 @@ def _portions(names: Iterable[Name]) -> Iterator[list[Name]]:
     for kind, name in names:
         if len(name) > NAME_BYTES_MAX:
             continue
-        if len(portion) == NAMES_MAX or size + len(name) > NOTICE_BYTES_MAX // 2:
+        if len(portion) == NAMES_MAX or size + len(name) > BUS_MESSAGE_BYTES_MAX // 2:
             yield portion
             portion, size = [], 0
         portion.append((kind, name))

@@ -23,9 +23,9 @@ from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
 from respraft.server.pubsub.patterns import Patterns
-from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, Neighbours
+from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
 from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.output_limits import SlowReaders, Subscriber
+from respraft.server.runtime.output_limits import OutputLimits, Subscriber
 
 NAMES_BYTES_MAX: Final = 64 << 20
 """Memory for the names that one client subscribes to. It is enough for 100,000 channels with short names."""
@@ -120,7 +120,7 @@ class Subscriptions(EffectReceiver):
     def __init__(
         self,
         effects: EffectQueue,
-        slow_readers: SlowReaders,
+        slow_readers: OutputLimits,
         *,
         tell: Callable[[NodeId, bytes], None],
         call_soon: Callable[[Callable[[], None]], object],
@@ -140,7 +140,7 @@ class Subscriptions(EffectReceiver):
         self.channels: Final = Names(CHANNEL)
         self.patterns: Final = Names(PATTERN)
         self.shard_channels: Final = Names(SHARD_CHANNEL)
-        self.neighbours: Final = Neighbours(
+        self.neighbours: Final = RemoteSubscribers(
             tell=tell, count=self._count_here, names=self._names_here, call_soon=call_soon
         )
         self._compared: Final = Patterns()  # The names in `patterns`.

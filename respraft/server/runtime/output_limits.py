@@ -25,7 +25,7 @@ class Subscriber(Protocol):
     def abort(self) -> None: ...
 
 
-class SlowReaders:
+class OutputLimits:
     def __init__(
         self, config: Callable[[], ClientConfig], *, time_s: Callable[[], float], warn: Callable[[str], None]
     ) -> None:

@@ -35,11 +35,11 @@ class Waiting(Protocol):
     """A client that waits for its turn."""
 
     def take_turn(self) -> None:
-        """Do a limited amount of work, and call `Turns.add` if there is more."""
+        """Do a limited amount of work, and call `Scheduler.add` if there is more."""
         ...
 
 
-class Turns:
+class Scheduler:
     """The waiting clients of one server. See the docstring of this module."""
 
     def __init__(
@@ -126,7 +126,7 @@ class LongWork(Waiting):
     each may need much memory.
     """
 
-    def __init__(self, turns: Turns) -> None:
+    def __init__(self, turns: Scheduler) -> None:
         """Begin without work."""
         self._turns = turns
         self._queue: deque[Iterator[int]] = deque()

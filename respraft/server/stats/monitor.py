@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from respraft.engine.definition import ADMIN, Args, Definition
 from respraft.engine.table import CommandTable
 from respraft.resp.quoting import quote
-from respraft.server.runtime.output_limits import SlowReaders, Subscriber
+from respraft.server.runtime.output_limits import OutputLimits, Subscriber
 
 REDACTED: Final = b"(redacted)"
 """Takes the place of user names and passwords."""
@@ -41,7 +41,7 @@ class Monitors:
     def __init__(
         self,
         table: CommandTable,
-        slow_readers: SlowReaders,
+        slow_readers: OutputLimits,
         *,
         time_s: Callable[[], float],
         when_used: Callable[[], None],

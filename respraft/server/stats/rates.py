@@ -5,7 +5,7 @@ from collections.abc import Callable
 from respraft.server.stats.status import Counters
 
 
-class Lately:
+class Rates:
     """Somebody calls `tick` once a second."""
 
     def __init__(self, totals: Callable[[], Counters], clock_s: Callable[[], float]) -> None:

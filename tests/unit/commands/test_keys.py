@@ -42,12 +42,12 @@ def test_ttl_is_rounded_and_pttl_is_exact(keyspace: Keyspace, passed_ms: int, tt
     assert keyspace("PEXPIRETIME k") == NOON_MS + 10_000
 
 
-@pytest.mark.parametrize(("deadline", "seconds"), [(499, 0), (500, 1), (1_499, 1), (1_500, 2)])
-def test_expiretime_is_rounded(deadline: int, seconds: int) -> None:
+@pytest.mark.parametrize(("expire_at", "seconds"), [(499, 0), (500, 1), (1_499, 1), (1_500, 2)])
+def test_expiretime_is_rounded(expire_at: int, seconds: int) -> None:
     keyspace = Keyspace(now_ms=100)
-    keyspace(f"SET k v PXAT {deadline}")
+    keyspace(f"SET k v PXAT {expire_at}")
     assert keyspace("EXPIRETIME k") == seconds
-    assert keyspace("PEXPIRETIME k") == deadline
+    assert keyspace("PEXPIRETIME k") == expire_at
 
 
 @pytest.mark.parametrize(("ttl_ms", "changed"), [(9_999, 0), (10_000, 0), (10_001, 1)])

@@ -16,7 +16,7 @@ from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.lists import CHUNK_BYTES_MAX
-from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.columns import UNIFORM_MIN
 from respraft.resp.replies import Reply
 from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.keyspace import NOON_MS
@@ -52,7 +52,7 @@ def run(
     effects: list[KeyEffect] = []
     for index, commands in enumerate(entries, 1):
         # If a fourth of the commands are reads, the writes run one by one.
-        reads = [(0, 0, [b"PING"])] * (len(commands) // ALIKE_MIN + 1) if one_by_one else []
+        reads = [(0, 0, [b"PING"])] * (len(commands) // UNIFORM_MIN + 1) if one_by_one else []
         answers = machine.apply(index, NOON_MS, commands, [database] * len(commands), reads)
         replies.append(answers[len(reads) :])
         effects += machine.commit({})

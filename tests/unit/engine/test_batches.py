@@ -18,7 +18,7 @@ from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import INLINE_BYTES_MAX
-from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.payload import Body, parse_commands
 from respraft.resp.errors import wrong_type
@@ -38,7 +38,7 @@ amount = st.sampled_from([b"1", b"2", b"100", b"0", b"-1", b"x"])
 def calls(*words: bytes | st.SearchStrategy[bytes]) -> st.SearchStrategy[list[Args]]:
     """Neighbours that call the same command."""
     parts = [st.just(word) if isinstance(word, bytes) else word for word in words]
-    return st.lists(st.tuples(*parts).map(list), min_size=1, max_size=3 * ALIKE_MIN)
+    return st.lists(st.tuples(*parts).map(list), min_size=1, max_size=3 * UNIFORM_MIN)
 
 
 neighbours = st.one_of(
@@ -136,7 +136,7 @@ def is_for_keys(args: Args) -> bool:
     return isinstance(definition, Definition) and definition.kind in (Kind.WRITE, Kind.READ)
 
 
-@pytest.mark.parametrize("count", [ALIKE_MIN - 1, 100])
+@pytest.mark.parametrize("count", [UNIFORM_MIN - 1, 100])
 def test_many_gets_return_what_each_returns(count: int) -> None:
     keyspace = Keyspace(other_type=b"other")
     keyspace("SET plain 1")

@@ -13,7 +13,7 @@ from respraft.engine.key_scan import all_keys, random_key, scan_keys
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import (
     INLINE_BYTES_MAX,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     PLACES,
     STRING,
     VALUES,
@@ -59,20 +59,22 @@ def context(session: Session) -> Context:
     return session.context
 
 
-def put_hash(context: Context, key: bytes, deadline: int = 0) -> None:
+def put_hash(context: Context, key: bytes, expire_at: int = 0) -> None:
     old = context.data.get(key)
-    context.data.put(key, encode_record(HASH, deadline, 7, b"meta"), old)
+    context.data.put(key, encode_record(HASH, expire_at, 7, b"meta"), old)
 
 
-@pytest.mark.parametrize("deadline", [0, 1, NOON, (1 << 63) - 1])
+@pytest.mark.parametrize("expire_at", [0, 1, NOON, (1 << 63) - 1])
 @pytest.mark.parametrize("value", [b"", b"x", bytes(range(256))])
-def test_records_survive_their_encoding(deadline: int, value: bytes) -> None:
-    record = Record(HASH, deadline, (1 << 63) | 5, b"", value)
-    assert decode_record(encode_record(record.type, record.deadline, record.revision, record.value)) == record
+def test_records_survive_their_encoding(expire_at: int, value: bytes) -> None:
+    record = Record(HASH, expire_at, (1 << 63) | 5, b"", value)
+    assert (
+        decode_record(encode_record(record.type, record.expire_at, record.revision, record.value)) == record
+    )
 
 
 def test_a_record_shows_type_deadline_revision_and_value(context: Context) -> None:
-    context.set_string(b"a", b"1", deadline=NOON + 5)
+    context.set_string(b"a", b"1", expire_at=NOON + 5)
     context.revision = (1 << 20) | 1
     context.set_string(b"b", b"2")
     assert context.find(b"a") == Record(STRING, NOON + 5, 1 << 20, b"", b"1")
@@ -80,21 +82,21 @@ def test_a_record_shows_type_deadline_revision_and_value(context: Context) -> No
     assert context.find(b"c") is None
 
 
-@pytest.mark.parametrize("deadline", [0, NOON + 1])
-def test_a_string_is_asked_of_another_type(context: Context, deadline: int) -> None:
-    put_hash(context, b"h", deadline)
+@pytest.mark.parametrize("expire_at", [0, NOON + 1])
+def test_a_string_is_asked_of_another_type(context: Context, expire_at: int) -> None:
+    put_hash(context, b"h", expire_at)
     with pytest.raises(
         ReplyError, match="^WRONGTYPE Operation against a key holding the wrong kind of value$"
     ):
         context.get_string(b"h")
     context.now_ms = context.log_time_ms = NOON + 1
-    if deadline:
+    if expire_at:
         assert context.get_string(b"h") is None
 
 
 def test_deadlines_are_kept_where_only_the_value_changes(context: Context) -> None:
     put_hash(context, b"h", NOON + 10)
-    context.set_string(b"h", b"1", deadline=NOON + 10)
+    context.set_string(b"h", b"1", expire_at=NOON + 10)
     context.replace_string(b"h", b"other")
     assert context.find(b"h") == Record(STRING, NOON + 10, 1 << 20, b"", b"other")
     context.replace_string(b"new", b"1")
@@ -105,18 +107,18 @@ def test_deadlines_are_kept_where_only_the_value_changes(context: Context) -> No
 
 def test_deadlines_come_and_go_and_one_in_the_past_removes_the_key(context: Context) -> None:
     put_hash(context, b"h")
-    context.set_deadline(b"h", NOON + 1)
+    context.set_expiry(b"h", NOON + 1)
     assert context.find(b"h") == Record(HASH, NOON + 1, 1 << 20, b"", b"meta")
-    context.set_deadline(b"h", 0)
+    context.set_expiry(b"h", 0)
     assert context.find(b"h") == Record(HASH, 0, 1 << 20, b"", b"meta")
-    context.set_deadline(b"h", NOON)
+    context.set_expiry(b"h", NOON)
     assert not context.exists(b"h")
     context.set_string(b"a", b"1")
-    context.set_string(b"a", b"1", deadline=NOON)
+    context.set_string(b"a", b"1", expire_at=NOON)
     assert not context.exists(b"a")
     assert context.count() == 0
     with pytest.raises(ReplyError, match="no such key"):
-        context.set_deadline(b"a", NOON + 1)
+        context.set_expiry(b"a", NOON + 1)
 
 
 def test_rename_and_copy_take_type_and_deadline_along(session: Session, context: Context) -> None:
@@ -230,7 +232,7 @@ def test_a_cursor_past_the_last_place_is_the_end(context: Context, cursor: int) 
 
 def test_expired_keys_are_not_in_keys_scan_or_random_key(context: Context) -> None:
     for number in range(50):
-        context.set_string(b"%d" % number, b"1", deadline=NOON + 1 + number % 2)
+        context.set_string(b"%d" % number, b"1", expire_at=NOON + 1 + number % 2)
     context.now_ms = context.log_time_ms = NOON + 1
     odd = {b"%d" % number for number in range(1, 50, 2)}
     assert set(all_keys(context)) == odd
@@ -243,7 +245,7 @@ def test_expired_keys_are_not_in_keys_scan_or_random_key(context: Context) -> No
 
 def test_a_random_key_is_found_behind_many_expired_ones(context: Context) -> None:
     for number in range(200):
-        context.set_string(b"%d" % number, b"1", deadline=NOON + 1)
+        context.set_string(b"%d" % number, b"1", expire_at=NOON + 1)
     context.set_string(b"alive", b"1")
     context.now_ms = context.log_time_ms = NOON + 1
     context.revision = 0  # A read: the draws differ.
@@ -267,7 +269,7 @@ def test_an_empty_keyspace_has_no_random_key(context: Context) -> None:
 def test_undo_takes_back_the_clearing_of_databases(session: Session, context: Context) -> None:
     for database in (0, 3):
         context.use(database)
-        context.set_string(b"committed", b"1", deadline=NOON + 50)
+        context.set_string(b"committed", b"1", expire_at=NOON + 50)
     session.commit()
     context.set_string(b"pending", b"2")
     session.keyspace.journal.clear()
@@ -314,10 +316,10 @@ def test_plain_sets_over_large_values_do_not_read_them(
     session: Session, context: Context, monkeypatch: pytest.MonkeyPatch, others: str
 ) -> None:
     data = context.data
-    deadline = NOON + 5 if others == "it expires" else NO_DEADLINE
-    context.set_string(b"a", bytes(INLINE_BYTES_MAX + 1), deadline=deadline)
+    expire_at = NOON + 5 if others == "it expires" else NO_EXPIRE_TIME
+    context.set_string(b"a", bytes(INLINE_BYTES_MAX + 1), expire_at=expire_at)
     session.commit()
-    context.set_string(b"b", b"", deadline=NOON + 9 if others == "others expire" else NO_DEADLINE)
+    context.set_string(b"b", b"", expire_at=NOON + 9 if others == "others expire" else NO_EXPIRE_TIME)
     session.commit()
     read: list[bytes | None] = []
     get_many = MemoryStateStore.get_many
@@ -335,15 +337,15 @@ def test_plain_sets_over_large_values_do_not_read_them(
     assert list(session.store.keys(VALUES, b"w")) == []
 
 
-@pytest.mark.parametrize("deadline", [NO_DEADLINE, NOON + 5])
-def test_strings_count_the_same_whether_they_are_set_alone_or_together(deadline: int) -> None:
+@pytest.mark.parametrize("expire_at", [NO_EXPIRE_TIME, NOON + 5])
+def test_strings_count_the_same_whether_they_are_set_alone_or_together(expire_at: int) -> None:
     """The sum decides whether a later command of the entry is refused. So all nodes need the same sum."""
     sessions = Session(), Session()
     alone, together = (session.context for session in sessions)
     keys, values = [b"a", b"b", b"a"], [b"small", bytes(INLINE_BYTES_MAX + 1), b""]
     for key, value in zip(keys, values, strict=True):
-        alone.set_string(key, value, deadline=deadline)
-    together.data.set_strings(keys, values, [deadline] * 3 if deadline else None, [1, 2, 3])
+        alone.set_string(key, value, expire_at=expire_at)
+    together.data.set_strings(keys, values, [expire_at] * 3 if expire_at else None, [1, 2, 3])
     assert sessions[0].keyspace.written_bytes == sessions[1].keyspace.written_bytes > 0
 
 

@@ -22,7 +22,7 @@ CHANGES = {
     "large string": lambda ctx: ctx.set_string(b"new", bytes(5000)),
     "many strings": lambda ctx: ctx.data.set_strings([b"string"], [b"other"], None, [1]),
     "deletion": lambda ctx: ctx.delete(b"string"),
-    "deadline": lambda ctx: ctx.set_deadline(b"string", NOON + 1),
+    "deadline": lambda ctx: ctx.set_expiry(b"string", NOON + 1),
     "expiry": lambda ctx: ctx.data.expire(NOON + 100_000, 10),
     "row": lambda ctx: ctx.open(List, b"list").push([b"more"]),
     "new collection": lambda ctx: ctx.data.create(),

@@ -11,7 +11,7 @@ from respraft.engine import sliced_reads
 from respraft.engine.budget import ENTRY_READ_BYTES_MAX, READ_ELEMENT_BYTES
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.columns import UNIFORM_MIN
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -129,14 +129,16 @@ def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine)
 
 
 def test_a_long_read_ends_although_other_clients_send_the_same_command(machine: KeyspaceMachine) -> None:
-    commands = [[b"LRANGE", b"list", b"0", b"-1"] for _ in range(ALIKE_MIN)]
+    commands = [[b"LRANGE", b"list", b"0", b"-1"] for _ in range(UNIFORM_MIN)]
     *_, last = [turn(machine, *commands) for _ in range(10)]
     assert encode_all(last, RESP3) == encode(NUMBERS, RESP3)
 
 
 def test_each_of_several_equal_scripts_is_known_to_have_read(machine: KeyspaceMachine) -> None:
     """Client-side caching asks this."""
-    commands = [[b"EVAL_RO", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"] for _ in range(ALIKE_MIN)]
+    commands = [
+        [b"EVAL_RO", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"] for _ in range(UNIFORM_MIN)
+    ]
     turn(machine, *commands)
     assert all(machine.has_read(-id(args)) for args in commands)
     machine.apply(2, NOON, [], [], [(0, 0, args) for args in commands])

@@ -37,7 +37,7 @@ DATABASES = (0, 1)
 
 def mess(context: Context, args: list[bytes]) -> Reply:
     """MESS key key: changes much, and then refuses."""
-    context.set_string(args[1], b"mess", deadline=context.now_ms + 5)
+    context.set_string(args[1], b"mess", expire_at=context.now_ms + 5)
     context.set_string(args[2], b"mess")
     context.rename(args[1], args[2])
     context.clear(1)
@@ -76,8 +76,8 @@ class Model:
             case [b"SET", key, value, b"PXAT", moment]:
                 live[database, key] = (value, int(moment))
             case [b"APPEND", key, value]:
-                old, deadline = live.get((database, key), (b"", 0))
-                live[database, key] = (old + value, deadline)
+                old, expire_at = live.get((database, key), (b"", 0))
+                live[database, key] = (old + value, expire_at)
             case [b"PEXPIRE", key, ttl]:
                 if (database, key) in live:
                     live[database, key] = (live[database, key][0], now + int(ttl))
@@ -246,18 +246,18 @@ def check_rows(disk: MemoryStateStore) -> None:
     assert {key[:9] for key in kinds[ELEMENTS]} == large.keys() - whole.keys()
     assert all(len(record.value) <= INLINE_BYTES_MAX for record in records.values())
     expiring = {
-        key[:1] + index_key(record.deadline, key[1:]): record.reference
+        key[:1] + index_key(record.expire_at, key[1:]): record.reference
         for key, record in records.items()
-        if record.deadline
+        if record.expire_at
     }
     assert kinds[EXPIRY] == expiring
 
 
 def check(machine: KeyspaceMachine, model: Model, now: int) -> None:
-    deadlines = [deadline for _, deadline in model.live.values() if deadline]
-    first = machine.next_deadline()
-    assert (first is None) <= (not deadlines)
-    assert first is None or not deadlines or first <= min(deadlines)
+    expiries = [expire_at for _, expire_at in model.live.values() if expire_at]
+    first = machine.next_expiry()
+    assert (first is None) <= (not expiries)
+    assert first is None or not expiries or first <= min(expiries)
     for database in DATABASES:
         expected = {key: kept for (number, key), kept in model.live.items() if number == database}
         lines = [[b"KEYS", b"*"], [b"SCAN", b"0", b"COUNT", b"100"], [b"DBSIZE"], [b"RANDOMKEY"]]

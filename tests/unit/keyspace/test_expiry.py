@@ -13,12 +13,12 @@ from respraft.keyspace.record import (
     ELEMENTS,
     HASH,
     NEVER,
-    NO_DEADLINE,
+    NO_EXPIRE_TIME,
     STRING,
-    deadline_of,
     decode_record,
     encode_record,
-    index_deadline,
+    expiry_of,
+    index_expiry,
     index_placed,
     placed,
     refer,
@@ -31,13 +31,15 @@ MILLISECONDS = st.integers(0, 5)
 REVISION = 7
 
 
-def put_fields(database: Database, key: bytes, fields: dict[bytes, int], deadline: int = NO_DEADLINE) -> None:
+def put_fields(
+    database: Database, key: bytes, fields: dict[bytes, int], expire_at: int = NO_EXPIRE_TIME
+) -> None:
     """Let a key hold a small hash whose fields have deadlines."""
     new = Hash(database, 0, b"")
     for field, field_deadline in fields.items():
         new.put(field, b"")
-        new.set_deadline(field, field_deadline)
-    database.put(key, encode_record(HASH, deadline, REVISION, new.value), database.get(key))
+        new.set_expiry(field, field_deadline)
+    database.put(key, encode_record(HASH, expire_at, REVISION, new.value), database.get(key))
 
 
 class ExpiryMachine(RuleBasedStateMachine):
@@ -52,19 +54,19 @@ class ExpiryMachine(RuleBasedStateMachine):
         self.model: dict[bytes, tuple[int, dict[bytes, int]]] = {}
         """Deadline of each key, and of the fields that it has; NEVER for none."""
 
-    def deadline(self, milliseconds: int) -> int:
-        return self.now_ms + milliseconds if milliseconds else NO_DEADLINE
+    def expire_at(self, milliseconds: int) -> int:
+        return self.now_ms + milliseconds if milliseconds else NO_EXPIRE_TIME
 
     @rule(key=KEYS, milliseconds=MILLISECONDS, fields=st.dictionaries(FIELDS, MILLISECONDS))
     def put(self, key: bytes, milliseconds: int, fields: dict[bytes, int]) -> None:
-        deadline = self.deadline(milliseconds)
-        deadlines = {field: self.deadline(more) for field, more in fields.items()}
+        expire_at = self.expire_at(milliseconds)
+        expiries = {field: self.expire_at(more) for field, more in fields.items()}
         if fields:
-            put_fields(self.database, key, deadlines, deadline)
+            put_fields(self.database, key, expiries, expire_at)
         else:
-            record = encode_record(STRING, deadline, REVISION, b"")
+            record = encode_record(STRING, expire_at, REVISION, b"")
             self.database.put(key, record, self.database.get(key))
-        self.model[key] = (deadline or NEVER, {field: at or NEVER for field, at in deadlines.items()})
+        self.model[key] = (expire_at or NEVER, {field: at or NEVER for field, at in expiries.items()})
 
     @rule(keys=st.lists(KEYS, min_size=1))
     def overwrite(self, keys: list[bytes]) -> None:
@@ -79,10 +81,10 @@ class ExpiryMachine(RuleBasedStateMachine):
     @rule(milliseconds=MILLISECONDS)
     def pass_time(self, milliseconds: int) -> None:
         self.now_ms += milliseconds
-        for key, (deadline, fields) in list(self.model.items()):
+        for key, (expire_at, fields) in list(self.model.items()):
             left = {field: at for field, at in fields.items() if at > self.now_ms}
-            self.model[key] = (deadline, left)
-            if deadline <= self.now_ms or (fields and not left):
+            self.model[key] = (expire_at, left)
+            if expire_at <= self.now_ms or (fields and not left):
                 del self.model[key]
         assert {key for _, key in self.database.ends_to(self.now_ms)} == set(self.records()) - set(self.model)
         while any(part.keys or part.hashes for part in self.keyspace.expire(self.now_ms, REVISION, 1)):
@@ -92,11 +94,11 @@ class ExpiryMachine(RuleBasedStateMachine):
         return {key[4:]: record for key, record in self.database.records.items()}
 
     def expected_index(self) -> Iterator[tuple[int, bytes]]:
-        for key, (deadline, fields) in self.model.items():
+        for key, (expire_at, fields) in self.model.items():
             field_deadline = min(fields.values(), default=NEVER)
-            if deadline != NEVER:
-                yield deadline, placed(key)
-            if field_deadline < deadline:
+            if expire_at != NEVER:
+                yield expire_at, placed(key)
+            if field_deadline < expire_at:
                 yield field_deadline, placed(key)
 
     @invariant()
@@ -106,18 +108,18 @@ class ExpiryMachine(RuleBasedStateMachine):
             fields = Hash(self.database, 0, decode_record(stored).value) if stored[0] & 0x1F == HASH else None
             names = [] if fields is None else fields.words()[::2]
             assert fields is None or names, "an empty hash stays"
-            deadlines = {field: fields.deadline(field) or NEVER for field in names} if fields else {}
-            found[key] = (deadline_of(stored) or NEVER, deadlines)
+            expiries = {field: fields.expire_at(field) or NEVER for field in names} if fields else {}
+            found[key] = (expiry_of(stored) or NEVER, expiries)
         assert found == self.model
 
     @invariant()
     def index_and_counts_are_right(self) -> None:
-        entries = list(self.database.deadlines.keys(self.database.first_entry))
-        index = [(index_deadline(entry), index_placed(entry)) for entry in entries]
+        entries = list(self.database.expiries.keys(self.database.first_entry))
+        index = [(index_expiry(entry), index_placed(entry)) for entry in entries]
         assert index == sorted(self.expected_index())
-        assert self.database.first_deadline <= min((deadline for deadline, _ in index), default=NEVER)
+        assert self.database.first_expiry <= min((expire_at for expire_at, _ in index), default=NEVER)
         assert self.database.count == len(self.model)
-        assert self.database.expiring == sum(deadline != NEVER for deadline, _ in self.model.values())
+        assert self.database.expiring == sum(expire_at != NEVER for expire_at, _ in self.model.values())
 
 
 TestExpiry = ExpiryMachine.TestCase
@@ -131,9 +133,9 @@ def test_many_fields_are_removed_in_steps() -> None:
     fields = Hash(database, 0, b"")
     for number in range(1000):
         fields.put(b"%d" % number, b"")
-        fields.set_deadline(b"%d" % number, 2000 if number else 3000)
+        fields.set_expiry(b"%d" % number, 2000 if number else 3000)
     reference = refer(ELEMENTS, fields.collection)
-    database.put(b"key", encode_record(HASH, NO_DEADLINE, 1, fields.value, reference), None)
+    database.put(b"key", encode_record(HASH, NO_EXPIRE_TIME, 1, fields.value, reference), None)
     assert fields.places == 1000
     steps = 0
     while keyspace.expire(2000, REVISION, 100)[0].hashes:

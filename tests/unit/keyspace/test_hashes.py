@@ -32,11 +32,11 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
         super().begin_command()
         self.ours.hide(self.now_ms)
 
-    @rule(field=WORDS, value=WORDS, keep_deadline=st.booleans())
-    def put(self, field: bytes, value: bytes, keep_deadline: bool) -> None:
-        _, deadline = self.model.get(field, (b"", 0))
-        assert self.ours.put(field, value, keep_deadline=keep_deadline) == (field not in self.model)
-        self.model[field] = (value, deadline if keep_deadline else 0)
+    @rule(field=WORDS, value=WORDS, keep_ttl=st.booleans())
+    def put(self, field: bytes, value: bytes, keep_ttl: bool) -> None:
+        _, expire_at = self.model.get(field, (b"", 0))
+        assert self.ours.put(field, value, keep_ttl=keep_ttl) == (field not in self.model)
+        self.model[field] = (value, expire_at if keep_ttl else 0)
 
     @rule(pairs=st.lists(st.tuples(WORDS, WORDS), max_size=12))
     def put_all(self, pairs: list[tuple[bytes, bytes]]) -> None:
@@ -49,11 +49,11 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
         assert self.ours.remove(field) == (self.model.pop(field, None) is not None)
 
     @rule(field=WORDS, milliseconds=st.integers(0, 4))
-    def set_deadline(self, field: bytes, milliseconds: int) -> None:
+    def set_expiry(self, field: bytes, milliseconds: int) -> None:
         if field in self.model:
-            deadline = milliseconds and self.now_ms + milliseconds
-            self.ours.set_deadline(field, deadline)
-            self.model[field] = (self.model[field][0], deadline)
+            expire_at = milliseconds and self.now_ms + milliseconds
+            self.ours.set_expiry(field, expire_at)
+            self.model[field] = (self.model[field][0], expire_at)
 
     @rule(fields=st.lists(WORDS, max_size=3))
     def look(self, fields: list[bytes]) -> None:
@@ -61,7 +61,7 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
         assert self.ours.get_many(fields) == expected
         assert [self.ours.get(field) for field in fields] == expected
         for field in set(fields) & set(self.model):
-            assert self.ours.deadline(field) == self.model[field][1]
+            assert self.ours.expire_at(field) == self.model[field][1]
 
     @rule(count=st.integers(1, 5))
     def scan(self, count: int) -> None:
@@ -93,9 +93,9 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
             word for field, (value, _) in self.model.items() for word in (field, value)
         )
         assert len(self.ours.items_at(list(range(self.ours.places)))) == len(self.model)
-        next_deadline = min((deadline for _, deadline in self.model.values() if deadline), default=NEVER)
-        if self.ours.first_deadline > self.now_ms:
-            assert self.ours.first_deadline == next_deadline
+        next_expiry = min((expire_at for _, expire_at in self.model.values() if expire_at), default=NEVER)
+        if self.ours.first_expiry > self.now_ms:
+            assert self.ours.first_expiry == next_expiry
 
 
 TestHash = HashMachine.TestCase
@@ -113,9 +113,9 @@ def test_the_value_does_not_depend_on_earlier_deadlines() -> None:
         fields = _new()
         for name in (b"a", b"b", b"c"):
             fields.put(name, b"value")
-        fields.set_deadline(b"b", 10)
-        for deadline in (*first_deadlines, 15):
-            fields.set_deadline(b"a", deadline)
+        fields.set_expiry(b"b", 10)
+        for expire_at in (*first_deadlines, 15):
+            fields.set_expiry(b"a", expire_at)
         values.append(fields.value)
     assert values == values[:1] * len(values)
 

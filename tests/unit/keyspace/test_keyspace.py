@@ -12,7 +12,7 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, DELETED_ONE_BY_ONE_MAX, GATHERED_WHILE_BUSY
-from respraft.keyspace.record import DATABASES, EXPIRY, index_deadline, index_placed
+from respraft.keyspace.record import DATABASES, EXPIRY, index_expiry, index_placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
@@ -52,10 +52,10 @@ class Layered:
     def read(self, line: str) -> Any:
         return read(self.machine, line)
 
-    def deadlines(self) -> list[tuple[int, bytes]]:
+    def expiries(self) -> list[tuple[int, bytes]]:
         """By the expiry index, counted from now."""
         database = self.machine._keyspace.databases[0]
-        return [(deadline - NOON, key) for deadline, key in database.ends_to(NOON + 10_000)]
+        return [(expire_at - NOON, key) for expire_at, key in database.ends_to(NOON + 10_000)]
 
     def after_a_crash(self) -> KeyspaceMachine:
         """What the disk holds."""
@@ -206,7 +206,7 @@ def test_deadlines_that_came_and_went_between_two_hand_overs_leave_nothing_to_be
     layered.machine.flush()
     entries.clear()
     if iterated:
-        assert layered.deadlines() == [(10, b"kept"), (20, b"again"), (30, b"gone"), (40, b"later")]
+        assert layered.expiries() == [(10, b"kept"), (20, b"again"), (30, b"gone"), (40, b"later")]
     for number in range(100):
         layered.run(
             f"PSETEX a {number + 1000} 1", f"PSETEX again {number + 20} 1", f"PSETEX new {number + 50} 1"
@@ -215,10 +215,10 @@ def test_deadlines_that_came_and_went_between_two_hand_overs_leave_nothing_to_be
     layered.run("PSETEX again 20 1", "SET gone 1")
     expected = [(10, b"kept"), (20, b"again"), (140, b"later"), (1099, b"a")]
     if iterated:
-        assert layered.deadlines() == expected
+        assert layered.expiries() == expected
     layered.machine.flush()
     changed = {
-        (index_deadline(key[2:]), index_placed(key[2:])[4:]): row
+        (index_expiry(key[2:]), index_placed(key[2:])[4:]): row
         for key, row in entries
         if key.startswith(EXPIRY)
     }
@@ -229,22 +229,22 @@ def test_deadlines_that_came_and_went_between_two_hand_overs_leave_nothing_to_be
         (NOON + 140, b"later"): b"",
         (NOON + 1099, b"a"): b"",
     }
-    assert layered.deadlines() == expected
+    assert layered.expiries() == expected
 
 
 def test_a_deadline_that_goes_and_comes_again_while_the_index_is_kept() -> None:
     layered = Layered()
     layered.run("PSETEX below 10 1")
     layered.machine.flush()
-    assert layered.deadlines() == [(10, b"below")]
+    assert layered.expiries() == [(10, b"below")]
     layered.run("PSETEX here 20 1")
-    assert layered.deadlines() == [(10, b"below"), (20, b"here")]
+    assert layered.expiries() == [(10, b"below"), (20, b"here")]
     for name, milliseconds in (("below", 10), ("here", 20)):
         for _ in range(2):
             layered.run(f"SET {name} 1")
-            assert (milliseconds, name.encode()) not in layered.deadlines()
+            assert (milliseconds, name.encode()) not in layered.expiries()
             layered.run(f"PSETEX {name} {milliseconds} 1")
-            assert layered.deadlines() == [(10, b"below"), (20, b"here")]
+            assert layered.expiries() == [(10, b"below"), (20, b"here")]
 
 
 def test_it_goes_down_by_itself_when_it_is_too_large_with_what_was_written_over_not_counted() -> None:

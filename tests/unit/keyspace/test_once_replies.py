@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.once_replies import Executed
+from respraft.keyspace.once_replies import OnceReplies
 from respraft.keyspace.rows import undo
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -20,7 +20,7 @@ class Requests:
 
     def __init__(self) -> None:
         self.keyspace = Keyspace(MemoryStateStore())
-        self.executed = Executed(self.keyspace.executed._data, GENERATION_BYTES_MAX)
+        self.executed = OnceReplies(self.keyspace.executed._data, GENERATION_BYTES_MAX)
 
     def add(self, client: bytes, sequence: int, reply: bytes | None, *, fails: bool = False) -> None:
         """Execute a request."""

@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from respraft.keyspace.record import placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of, undo
-from respraft.keyspace.write_buffer import Changes, StoreWrite
+from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.state_memory import MemoryStateStore
 
 PREFIX = b"p\xff"
@@ -33,7 +33,7 @@ class RowsMachine(RuleBasedStateMachine):
         self.rows = Rows(self.store, PREFIX, self.tally, self.journal, placed=self.placed)
         self.model: dict[bytes, bytes] = {}
         self.committed: dict[bytes, bytes] = {}
-        self.on_way: list[tuple[StoreWrite, Changes]] = []
+        self.on_way: list[tuple[StoreWrite, WriteBuffer]] = []
 
     def ordered(self, key: bytes) -> bytes:
         """Return what decides the place of a key in iterations."""

@@ -7,14 +7,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from respraft.keyspace import sorted_keys
-from respraft.keyspace.sorted_keys import PIECE_KEYS, KeyOrder
+from respraft.keyspace.sorted_keys import PIECE_KEYS, SortedKeys
 
 
 @pytest.mark.parametrize("begin", [0, 1, PIECE_KEYS, 5 * PIECE_KEYS + 1])
 def test_keys_stay_in_order_as_others_come(begin: int) -> None:
     rng = random.Random(begin)
     keys = {b"%d" % rng.randrange(100_000) for _ in range(begin)}
-    order = KeyOrder(keys)
+    order = SortedKeys(keys)
     for _ in range(3 * PIECE_KEYS):
         key = b"%d" % rng.randrange(100_000)
         keys.add(key)
@@ -39,7 +39,7 @@ def test_keys_that_come_and_go(begin: set[bytes], steps: list[tuple[bool, bytes]
     keys = set(begin)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sorted_keys, "PIECE_KEYS", 2)
-        order = KeyOrder(keys)
+        order = SortedKeys(keys)
         for comes, key in steps:
             if comes:
                 keys.add(key)
@@ -53,7 +53,7 @@ def test_keys_that_come_and_go(begin: set[bytes], steps: list[tuple[bool, bytes]
 
 
 def test_an_order_that_begins_empty() -> None:
-    order = KeyOrder([])
+    order = SortedKeys([])
     assert list(order.between(b"", b"\xff")) == []
     for number in range(3 * PIECE_KEYS):
         order.add(b"%05d" % (3 * PIECE_KEYS - number))

@@ -5,7 +5,7 @@ import logging
 import msgspec
 import pytest
 
-from respraft.monitoring.cluster_events import NOTICE_BYTES_MAX, TOLD_MAX, ClusterEvents
+from respraft.monitoring.cluster_events import BUS_MESSAGE_BYTES_MAX, TOLD_MAX, ClusterEvents
 from respraft.server.stats.events import EVENTS_MAX, EventLog
 
 NODES = (1, 2, 3)
@@ -25,7 +25,7 @@ class World:
     def _events(self, number: int) -> ClusterEvents:
         def tell(to: int, data: bytes) -> None:
             self.sent += 1
-            self.nodes[to].on_notice(number, data)
+            self.nodes[to].on_bus_message(number, data)
 
         return ClusterEvents(self.logs[number], tell)
 
@@ -97,7 +97,7 @@ def test_many_long_events_fit_into_a_notice() -> None:
 def test_events_that_no_node_sends_are_refused(changes: dict[str, object]) -> None:
     event = {"time_ms": 1, "level": "INFO", "source": "raft", "text": "", "count": 1, "since_ms": 1}
     events = World().nodes[1]
-    events.on_notice(2, msgspec.msgpack.encode([event]))
-    for data in ([{**event, **changes}], [event] * (TOLD_MAX + 1), ["x" * NOTICE_BYTES_MAX]):
+    events.on_bus_message(2, msgspec.msgpack.encode([event]))
+    for data in ([{**event, **changes}], [event] * (TOLD_MAX + 1), ["x" * BUS_MESSAGE_BYTES_MAX]):
         with pytest.raises(ValueError, match="it has"):
-            events.on_notice(2, msgspec.msgpack.encode(data))
+            events.on_bus_message(2, msgspec.msgpack.encode(data))

@@ -1,7 +1,7 @@
 """The commands of a family together, as Prometheus gets them."""
 
 from respraft.engine.command_stats import Usage
-from respraft.monitoring.collector import Families, histogram
+from respraft.monitoring.collector import GroupTimes, histogram
 from respraft.server.commands.table import COMMANDS
 
 
@@ -14,7 +14,7 @@ def usage(calls: int, us: int) -> Usage:
 
 
 def test_a_family_has_the_calls_of_its_commands() -> None:
-    families = Families(COMMANDS.commands)
+    families = GroupTimes(COMMANDS.commands)
     used = {"get": usage(5, 3), "set": usage(2, 10), "xgroup": usage(1, 9), "shortage": usage(1, 1)}
     totals = families.totals(used)
     calls = {name: each.calls for name, each in totals.items()}

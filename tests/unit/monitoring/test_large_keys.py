@@ -4,7 +4,7 @@ import pytest
 
 from respraft.config import ClientConfig
 from respraft.engine.key_stats import KEYS_MAX
-from respraft.monitoring.large_keys import FORGET_S, LargeCollectionWatch
+from respraft.monitoring.large_keys import FORGET_S, LargeKeyMonitor
 from tests.unit.commands.keyspace import Keyspace
 
 NAMES = [b"member-%d" % number for number in range(600)]
@@ -17,11 +17,11 @@ class Clock:
         return self.now_s
 
 
-def watch(keyspace: Keyspace, clock: Clock, *, elements: int = 0, size: int = 0) -> LargeCollectionWatch:
+def watch(keyspace: Keyspace, clock: Clock, *, elements: int = 0, size: int = 0) -> LargeKeyMonitor:
     config = ClientConfig(
         listen="127.0.0.1:7001", large_collection_elements=elements, large_collection_bytes=size
     )
-    return LargeCollectionWatch(keyspace.machine.meter.large, config, clock)
+    return LargeKeyMonitor(keyspace.machine.meter.large, config, clock)
 
 
 @pytest.mark.parametrize(

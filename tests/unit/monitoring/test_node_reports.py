@@ -52,7 +52,7 @@ class World:
     def _reports(self, number: int) -> Reports:
         def tell(to: int, data: bytes) -> None:
             if frozenset((number, to)) not in self.cut:
-                self.nodes[to].on_notice(number, data)
+                self.nodes[to].on_bus_message(number, data)
 
         return Reports(
             tell,
@@ -132,7 +132,7 @@ def test_a_late_report_does_not_make_a_clock_wrong() -> None:
     world.send()
     late = msgspec.msgpack.encode([world.own(2)])
     world.now_s += 3
-    world.nodes[1].on_notice(2, late)
+    world.nodes[1].on_bus_message(2, late)
     assert [node.clock_ms for node in world.seen_by(1)] == [0, 5000, 0]
 
 
@@ -149,7 +149,7 @@ def test_a_report_is_passed_on_once() -> None:
     reports = Reports(lambda _to, data: sent.append(data), applied_index=lambda: 0)
     reports.link_up(2)
     for node in (NodeView(2, "", state=UP, peers_down=(3,) * 1000), NodeView(3, "", state=UP)):
-        reports.on_notice(node.id, msgspec.msgpack.encode([Report(node)]))
+        reports.on_bus_message(node.id, msgspec.msgpack.encode([Report(node)]))
     reports.send(Report(NodeView(1, "", state=UP)))
     assert [report["node"]["id"] for report in msgspec.msgpack.decode(sent[0])] == [1, 3]
 
@@ -171,7 +171,7 @@ def test_a_report_is_passed_on_once() -> None:
 )
 def test_an_invalid_notice_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="it has"):
-        World().nodes[1].on_notice(2, data)
+        World().nodes[1].on_bus_message(2, data)
 
 
 def test_a_report_has_what_the_node_knows_about_itself() -> None:
@@ -186,5 +186,5 @@ def test_a_node_cannot_fill_the_memory_of_others_with_reports() -> None:
     reports = Reports(lambda *_: None, applied_index=lambda: 0)
     for first in range(3, 10 * NODES_MAX, 50):
         others = [Report(NodeView(number, "")) for number in range(first, first + 50)]
-        reports.on_notice(2, msgspec.msgpack.encode([Report(NodeView(2, "")), *others]))
+        reports.on_bus_message(2, msgspec.msgpack.encode([Report(NodeView(2, "")), *others]))
     assert len(reports._known) == NODES_MAX

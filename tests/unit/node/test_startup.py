@@ -12,7 +12,7 @@ from respraft.node.startup import STATE_FORMAT, bring_up, check_format
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState
 from respraft.replica.applier import META_LEVEL, Applier
-from respraft.replica.proposer import Origin
+from respraft.replica.proposer import Proposer
 from respraft.replica.status import ReplicaCounters, Samples
 from respraft.storage.interface import StartRefused
 from respraft.storage.state_memory import MemoryStateStore
@@ -30,7 +30,7 @@ CONFIG = Config(
 def machine_at(index: int) -> KeyspaceMachine:
     """A machine that has applied `index` empty entries."""
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup, rng=random.Random(0))
-    origin = Origin(1, 1, client=CONFIG.client, raft=CONFIG.raft, deliver=lambda session, payloads: None)
+    origin = Proposer(1, 1, client=CONFIG.client, raft=CONFIG.raft, deliver=lambda session, payloads: None)
     applier = Applier(node_id=1, machine=machine, origin=origin, counters=ReplicaCounters())
     if index:
         entries = [Entry(i, 1, i, KIND_NORMAL, b"") for i in range(1, index + 1)]

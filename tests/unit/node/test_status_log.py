@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from respraft.config import ClusterConfig
-from respraft.node.status_log import REMIND_S, Announcer
+from respraft.node.status_log import REMIND_S, StatusLog
 from respraft.raft.configuration import Member
 from respraft.replica.status import ReplicaStatus
 from tests.unit.peer.support import introduction
@@ -20,7 +20,7 @@ class Watched:
     def __init__(self, cluster: Cluster, node_id: int) -> None:
         self.now = 0.0
         self.node_id = node_id
-        self.announcer = Announcer(cluster.config(node_id), clock=lambda: self.now)
+        self.announcer = StatusLog(cluster.config(node_id), clock=lambda: self.now)
 
 
 @pytest.fixture
@@ -87,7 +87,7 @@ def test_a_refused_node_and_a_node_without_a_cluster_log_the_reason(logged: Call
     watched.announcer.log_changes(status_of(cluster, 2), [1, 3])
     assert logged() == ["the cluster refuses this node: its directory was replaced"]
     config = cluster.config(1)
-    alone = Announcer(
+    alone = StatusLog(
         type(config)(
             node=config.node,
             client=config.client,
@@ -139,7 +139,7 @@ def test_a_new_feature_level_is_logged(logged: Callable[[], list[str]]) -> None:
 
 
 def test_a_peer_with_other_floating_point_functions_is_logged_once(logged: Callable[[], list[str]]) -> None:
-    announcer = Announcer(Cluster().config(1), clock=lambda: 0.0)
+    announcer = StatusLog(Cluster().config(1), clock=lambda: 0.0)
     for peer in (introduction(2), introduction(2, arithmetic=7), introduction(3, arithmetic=8)):
         announcer.compare_arithmetic(7, peer)
     announcer.compare_arithmetic(0, introduction(3, arithmetic=8))

@@ -5,17 +5,17 @@ import itertools
 import pytest
 
 from respraft.raft.configuration import Configuration
-from respraft.raft.quorum import ConfigurationHistory, Electorate
+from respraft.raft.quorum import ConfigurationHistory, Quorum
 from tests.unit.raft.cluster import configuration_of
 
 
-def joint(new: range, old: range) -> Electorate:
-    return Electorate(Configuration(configuration_of(new).members, tuple(old)))
+def joint(new: range, old: range) -> Quorum:
+    return Quorum(Configuration(configuration_of(new).members, tuple(old)))
 
 
 @pytest.mark.parametrize(("voters", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)])
 def test_trap_8_a_majority_is_more_than_half(voters: int, majority: int) -> None:
-    electorate = Electorate(configuration_of(range(1, voters + 1)))
+    electorate = Quorum(configuration_of(range(1, voters + 1)))
     for count in range(voters + 1):
         for ids in itertools.combinations(range(1, voters + 1), count):
             assert electorate.has_quorum(ids) == (count >= majority)
@@ -25,7 +25,7 @@ def test_trap_8_a_majority_is_more_than_half(voters: int, majority: int) -> None
 
 @pytest.mark.parametrize("voters", range(1, 8))
 def test_committed_index_is_the_highest_that_a_majority_has_reached(voters: int) -> None:
-    electorate = Electorate(configuration_of(range(1, voters + 1)))
+    electorate = Quorum(configuration_of(range(1, voters + 1)))
     for numbers in itertools.product(range(3), repeat=voters):
         match = dict(enumerate(numbers, 1))
         reached = [
@@ -37,7 +37,7 @@ def test_committed_index_is_the_highest_that_a_majority_has_reached(voters: int)
 
 
 def test_learners_and_unknown_nodes_are_not_counted() -> None:
-    electorate = Electorate(configuration_of([1, 2, 3], learners=[4, 5]))
+    electorate = Quorum(configuration_of([1, 2, 3], learners=[4, 5]))
     assert electorate.voters == (1, 2, 3)
     assert not electorate.has_quorum([1, 4, 5, 9])
     assert electorate.committed_index({1: 8, 4: 8, 5: 8, 9: 8}) == 0
@@ -54,13 +54,13 @@ def test_a_joint_configuration_needs_both_majorities() -> None:
 
 
 def test_without_voters_nothing_is_decided() -> None:
-    electorate = Electorate(configuration_of([], learners=[1]))
+    electorate = Quorum(configuration_of([], learners=[1]))
     assert not electorate.has_quorum([1])
     assert electorate.committed_index({1: 9}) == 0
 
 
 def test_without_a_configuration_nothing_is_decided() -> None:
-    electorate = Electorate(None)
+    electorate = Quorum(None)
     assert electorate.voters == ()
     assert not electorate.has_quorum([1])
     assert electorate.committed_index({1: 9}) == 0

@@ -25,7 +25,7 @@ from respraft.raft.message import (
     ReadIndexResponse,
     Term,
 )
-from respraft.raft.quorum import Electorate
+from respraft.raft.quorum import Quorum
 from respraft.raft.ready import Ready, Role
 from tests.unit.raft.cluster import TICK_MS, Cluster, Host
 
@@ -86,7 +86,7 @@ class Checker:
         holders = [host.id for host in hosts if host.disk.has(entry)]
         # A node committed the entry with its own configuration, which may have changed since then.
         counting = [known for host in hosts for known in host.node.configurations.known()]
-        assert any(Electorate(known).has_quorum(holders) for known in counting), (
+        assert any(Quorum(known).has_quorum(holders) for known in counting), (
             f"entry {entry.index} is committed on {holders} only"
         )
 

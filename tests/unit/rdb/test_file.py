@@ -53,8 +53,8 @@ def written(*entries: tuple[bytes, int, bytes]) -> bytes:
     writer.field(b"redis-ver", b"7.0.0")
     writer.library(b"#!lua name=mylib")
     writer.database(3, len(entries), 1)
-    for key, deadline, value in entries:
-        writer.entry(key, deadline, [value[:1], value[1:]])
+    for key, expire_at, value in entries:
+        writer.entry(key, expire_at, [value[:1], value[1:]])
     writer.end()
     return file.getvalue()
 

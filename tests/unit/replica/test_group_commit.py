@@ -1,23 +1,23 @@
 """A batch waits for the clients that were just answered, as long as they come back in time."""
 
-from respraft.replica.group_commit import HOLD_MAX_MS, HOLD_MS, HOLD_PER_CLIENT_MS, SKIP_MAX, Gathering
+from respraft.replica.group_commit import HOLD_MAX_MS, HOLD_MS, HOLD_PER_CLIENT_MS, SKIP_MAX, GroupCommit
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster
 
 
 def test_nothing_is_held_before_a_client_was_answered() -> None:
-    assert not Gathering().holds(1, 0.0)
+    assert not GroupCommit().holds(1, 0.0)
 
 
 def test_one_client_alone_is_never_held() -> None:
-    gathering = Gathering()
+    gathering = GroupCommit()
     for now_ms in range(10):
         gathering.answered(1, 0, float(now_ms))
         assert not gathering.holds(1, float(now_ms))
 
 
 def test_a_batch_waits_for_the_clients_that_were_answered() -> None:
-    gathering = Gathering()
+    gathering = GroupCommit()
     gathering.answered(30, 20, 100.0)
     assert gathering.holds(20, 100.0)
     assert gathering.holds(43, 100.3)
@@ -26,7 +26,7 @@ def test_a_batch_waits_for_the_clients_that_were_answered() -> None:
 
 
 def test_a_hold_ends_in_time() -> None:
-    gathering = Gathering()
+    gathering = GroupCommit()
     gathering.answered(30, 20, 100.0)
     assert gathering.holds(20, 100.0 + HOLD_MS / 2)
     assert not gathering.holds(20, 100.0 + HOLD_MS)
@@ -34,7 +34,7 @@ def test_a_hold_ends_in_time() -> None:
 
 def test_a_batch_waits_longer_for_many_clients_but_not_without_limit() -> None:
     for clients, hold_ms in ((256, 256 * HOLD_PER_CLIENT_MS), (100_000, HOLD_MAX_MS)):
-        gathering = Gathering()
+        gathering = GroupCommit()
         gathering.answered(clients, 0, 100.0)
         assert gathering.holds(1, 100.0 + hold_ms - 0.1)
         assert not gathering.holds(1, 100.0 + hold_ms)
@@ -42,7 +42,7 @@ def test_a_batch_waits_longer_for_many_clients_but_not_without_limit() -> None:
 
 
 def test_after_each_hold_in_vain_more_batches_leave_at_once() -> None:
-    gathering = Gathering()
+    gathering = GroupCommit()
 
     def held(comes: int) -> bool:
         gathering.answered(10, 0, 0.0)

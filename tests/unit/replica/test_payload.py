@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.replica.columns import ALIKE_MIN, COLUMNS_MAX, Columns
+from respraft.replica.columns import COLUMNS_MAX, UNIFORM_MIN, Columns
 from respraft.replica.payload import (
     FORM_COLUMNS,
     FORM_PACKED,
@@ -50,8 +50,8 @@ def test_commands_are_read_as_they_were_written(commands: list[list[bytes]], pac
 
 
 def test_a_batch_is_compressed_if_that_saves_an_eighth() -> None:
-    alike = [[b"SET", b"key", b"x" * 2000]] * ALIKE_MIN
-    random = [[b"SET", b"key", os.urandom(2000)] for _ in range(ALIKE_MIN)]
+    alike = [[b"SET", b"key", b"x" * 2000]] * UNIFORM_MIN
+    random = [[b"SET", b"key", os.urandom(2000)] for _ in range(UNIFORM_MIN)]
     plain = Body(alike, [], NEVER).payload(1, 2)
     packed = Body(alike, [], 0).payload(1, 2)
     assert (form_of(plain), form_of(packed)) == (FORM_COLUMNS, FORM_COLUMNS + FORM_PACKED)
@@ -68,16 +68,16 @@ def test_commands_of_one_name_are_written_as_columns() -> None:
         assert parsed(payload) == (commands, list(databases))
         return form_of(payload)
 
-    some = [f"SET a {number}" for number in range(ALIKE_MIN - 1)]
+    some = [f"SET a {number}" for number in range(UNIFORM_MIN - 1)]
     assert form(*some, "SET b 2") == FORM_COLUMNS
     assert form(*some) == FORM_ROWS
     assert form(*some, "set b 2") == FORM_ROWS
     assert form(*some, "SET b 2 XX") == FORM_ROWS
-    assert form(*some, "SET b 2", databases=[1] * ALIKE_MIN) == FORM_ROWS
-    assert form(*["FLUSHALL"] * ALIKE_MIN) == FORM_ROWS
+    assert form(*some, "SET b 2", databases=[1] * UNIFORM_MIN) == FORM_ROWS
+    assert form(*["FLUSHALL"] * UNIFORM_MIN) == FORM_ROWS
     assert form() == FORM_ROWS
-    assert form(*["DEL" + " a" * COLUMNS_MAX] * ALIKE_MIN) == FORM_COLUMNS
-    assert form(*["DEL" + " a" * (COLUMNS_MAX + 1)] * ALIKE_MIN) == FORM_ROWS
+    assert form(*["DEL" + " a" * COLUMNS_MAX] * UNIFORM_MIN) == FORM_COLUMNS
+    assert form(*["DEL" + " a" * (COLUMNS_MAX + 1)] * UNIFORM_MIN) == FORM_ROWS
 
 
 @FEW

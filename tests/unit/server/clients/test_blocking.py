@@ -11,7 +11,7 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.acl import User
 from respraft.engine.multi import encode_transaction
-from respraft.engine.ready_keys import Stocks
+from respraft.engine.ready_keys import ReadyKeys
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
@@ -28,7 +28,7 @@ from respraft.server.clients.blocking import (
     RETRY_S,
     SERVE_S_MAX,
     TRIES_MAX,
-    WaitingRoom,
+    BlockedClients,
 )
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -75,7 +75,7 @@ class Node:
         """The event loop makes no pass, so groups and effects wait."""
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
         loop = cast(asyncio.AbstractEventLoop, self.loop)
-        self.room = WaitingRoom(
+        self.room = BlockedClients(
             self,
             self._effects,
             loop,
@@ -167,7 +167,7 @@ class Node:
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
 
-    def stocks(self) -> Stocks:
+    def stocks(self) -> ReadyKeys:
         self.looks += 1
         return self.keyspace.machine.stocks(self.keyspace.now_ms)
 
@@ -683,7 +683,7 @@ def test_a_consumer_that_the_node_refuses_is_forgotten(refusal: Refusal) -> None
 @pytest.mark.parametrize("good_looks", [0, 1])
 def test_a_consumer_is_forgotten_after_an_exception(good_looks: int) -> None:
     class Failing(Node):
-        def stocks(self) -> Stocks:
+        def stocks(self) -> ReadyKeys:
             if self.looks == good_looks:
                 self.looks += 1
                 raise OSError("the disk has failed")

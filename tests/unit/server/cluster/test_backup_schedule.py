@@ -5,13 +5,13 @@ from pathlib import Path
 from typing import Any, cast
 
 from respraft.config import BackupConfig
-from respraft.server.cluster.backup_schedule import Backups
+from respraft.server.cluster.backup_schedule import BackupSchedule
 
 LAST = datetime(2026, 5, 1, 3, 0, 0, tzinfo=UTC)
 
 
-def backups(directory: Path) -> Backups:
-    return Backups(
+def backups(directory: Path) -> BackupSchedule:
+    return BackupSchedule(
         BackupConfig(directory=str(directory), interval_s=3600),
         snapshots=cast(Any, None),  # Nobody takes one.
         bytes_per_second=0,

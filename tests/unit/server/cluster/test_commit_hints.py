@@ -5,7 +5,7 @@ import pytest
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import LIST_EVENT, STRING_EVENT
 from respraft.raft.message import NOBODY, NodeId
-from respraft.server.cluster.commit_hints import Interests
+from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.server.runtime.test_effect_queue import Listener
 
@@ -23,12 +23,12 @@ class Nodes:
         self.leader, self.follower = self._make(1, NOBODY), self._make(2, 1)
         self._listener = Listener()
 
-    def _make(self, node_id: NodeId, leader: NodeId) -> Interests:
+    def _make(self, node_id: NodeId, leader: NodeId) -> CommitHints:
         def tell(_to: NodeId, data: bytes) -> None:
             self.notices += 1
-            self.leader.on_notice(node_id, data)
+            self.leader.on_bus_message(node_id, data)
 
-        return Interests(
+        return CommitHints(
             self.effects[node_id], tell=tell, other_leader=lambda: leader, report_commit=self.reported.append
         )
 
@@ -73,4 +73,4 @@ def test_an_interest_lasts_as_long_as_clients_wait(kinds: int) -> None:
 
 def test_a_notice_that_makes_no_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="1 bytes instead of 4"):
-        Nodes().leader.on_notice(2, b"x")
+        Nodes().leader.on_bus_message(2, b"x")

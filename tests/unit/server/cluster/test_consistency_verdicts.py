@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from respraft import version as build
-from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, Comparing, Told
+from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, ConsistencyCheck, Told
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.cluster.test_replaced_state import Standin
 
@@ -24,12 +24,12 @@ def notice(index: int, digest: bytes, version: str = build.VERSION) -> bytes:
 
 
 @pytest.fixture
-def comparing(tmp_path: Path) -> Iterator[Comparing]:
+def comparing(tmp_path: Path) -> Iterator[ConsistencyCheck]:
     """Return that of node 1. Nodes 2 and 3 are connected."""
 
-    async def create() -> Comparing:
+    async def create() -> ConsistencyCheck:
         node = cast(Any, Standin(Cluster().nodes[1], tmp_path))
-        return Comparing(node, tell=lambda _peer, _notice: None, scan=Future)
+        return ConsistencyCheck(node, tell=lambda _peer, _notice: None, scan=Future)
 
     comparing = asyncio.run(create())
     for peer in (2, 3):
@@ -39,23 +39,23 @@ def comparing(tmp_path: Path) -> Iterator[Comparing]:
 
 
 def test_a_digest_may_arrive_before_this_node_has_its_own(
-    comparing: Comparing, caplog: pytest.LogCaptureFixture
+    comparing: ConsistencyCheck, caplog: pytest.LogCaptureFixture
 ) -> None:
-    comparing.on_notice(2, notice(7, WRONG))
-    comparing.on_notice(3, notice(7, RIGHT))
+    comparing.on_bus_message(2, notice(7, WRONG))
+    comparing.on_bus_message(3, notice(7, RIGHT))
     comparing._computed(7, RIGHT)
     assert "the data of node 2 differs from that of the majority after entry 7" in caplog.text
 
 
 def test_false_indexes_of_a_node_do_not_hide_differences(
-    comparing: Comparing, caplog: pytest.LogCaptureFixture
+    comparing: ConsistencyCheck, caplog: pytest.LogCaptureFixture
 ) -> None:
     for ahead in range(10 * KEPT):
-        comparing.on_notice(2, notice((1 << 62) - ahead, WRONG))
+        comparing.on_bus_message(2, notice((1 << 62) - ahead, WRONG))
     comparing._computed(7, RIGHT)
-    comparing.on_notice(3, notice(7, RIGHT))
+    comparing.on_bus_message(3, notice(7, RIGHT))
     assert not caplog.records
-    comparing.on_notice(2, notice(7, WRONG))
+    comparing.on_bus_message(2, notice(7, WRONG))
     assert "the data of node 2 differs" in caplog.text
     assert sum(map(len, comparing._early.values())) <= KEPT
 
@@ -64,19 +64,19 @@ def test_false_indexes_of_a_node_do_not_hide_differences(
     "data",
     [b"\x00", notice(7, bytes(17)), notice(1 << 63, RIGHT), notice(-1, RIGHT), notice(7, RIGHT, "0" * 1000)],
 )
-def test_a_digest_that_no_node_sends_is_refused(comparing: Comparing, data: bytes) -> None:
+def test_a_digest_that_no_node_sends_is_refused(comparing: ConsistencyCheck, data: bytes) -> None:
     with pytest.raises(ValueError, match="Expected"):
-        comparing.on_notice(2, data)
+        comparing.on_bus_message(2, data)
 
 
 def test_a_comparison_that_one_node_leaves_out_is_no_alarm(
-    comparing: Comparing, caplog: pytest.LogCaptureFixture
+    comparing: ConsistencyCheck, caplog: pytest.LogCaptureFixture
 ) -> None:
     comparing._computed(7, RIGHT)
-    comparing.on_notice(2, notice(7, WRONG))
+    comparing.on_bus_message(2, notice(7, WRONG))
     comparing._computed(8, RIGHT)  # Node 3 was still busy with an earlier state.
-    comparing.on_notice(2, notice(8, WRONG))
-    comparing.on_notice(3, notice(8, RIGHT))
+    comparing.on_bus_message(2, notice(8, WRONG))
+    comparing.on_bus_message(3, notice(8, RIGHT))
     for index in range(9, 9 + KEPT):
         comparing._computed(index, RIGHT)
     assert [record.levelno for record in caplog.records] == [logging.ERROR]
@@ -85,30 +85,30 @@ def test_a_comparison_that_one_node_leaves_out_is_no_alarm(
 
 
 def test_without_the_digest_of_a_stopped_node_there_may_be_no_majority(
-    comparing: Comparing, caplog: pytest.LogCaptureFixture
+    comparing: ConsistencyCheck, caplog: pytest.LogCaptureFixture
 ) -> None:
     comparing.link_down(3)
     comparing._computed(7, RIGHT)
-    comparing.on_notice(2, notice(7, WRONG))
+    comparing.on_bus_message(2, notice(7, WRONG))
     comparing._computed(8, RIGHT)
     assert comparing.undecided
     assert "no majority has the same" in caplog.text
 
 
 def test_differences_are_reported_if_a_node_never_compares(
-    comparing: Comparing, caplog: pytest.LogCaptureFixture
+    comparing: ConsistencyCheck, caplog: pytest.LogCaptureFixture
 ) -> None:
     for index in range(7, 7 + KEPT + 1):
         assert not caplog.records
         comparing._computed(index, RIGHT)
-        comparing.on_notice(2, notice(index, WRONG))
+        comparing.on_bus_message(2, notice(index, WRONG))
     assert comparing.undecided
     assert "no majority has the same" in caplog.text
 
 
 def test_a_node_whose_disk_fails_is_not_said_to_have_other_data(comparing, caplog):
-    comparing.on_notice(2, notice(7, UNREADABLE))
-    comparing.on_notice(3, notice(7, RIGHT))
+    comparing.on_bus_message(2, notice(7, UNREADABLE))
+    comparing.on_bus_message(3, notice(7, RIGHT))
     comparing._computed(7, RIGHT)
     [line] = caplog.messages
     assert line.startswith("node 2 cannot read its data for the comparison after entry 7")

@@ -5,7 +5,7 @@ import pytest
 from respraft.engine.acl import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
-from respraft.server.cluster.fanout import WAIT_S, Everywhere, client_id
+from respraft.server.cluster.fanout import WAIT_S, FanOut, client_id
 from respraft.server.commands import client
 from respraft.server.commands.client import run_for_others
 from respraft.server.runtime.deferred import Deferred
@@ -23,9 +23,11 @@ class Node(FakeServer):
             ]
         )
         self.hangs = False
-        self.everywhere = Everywhere(
+        self.everywhere = FanOut(
             timers,
-            tell=lambda to, data: None if nodes[to].hangs else nodes[to].everywhere.on_notice(number, data),
+            tell=lambda to, data: (
+                None if nodes[to].hangs else nodes[to].everywhere.on_bus_message(number, data)
+            ),
             answer=lambda args, after: run_for_others(self, args, after),
             understood=lambda: True,
         )
@@ -123,4 +125,4 @@ def test_a_node_that_stands_still_is_left_out(end: str) -> None:
 
 def test_a_notice_without_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="Expected"):
-        Cluster().nodes[1].everywhere.on_notice(2, b"\x01")
+        Cluster().nodes[1].everywhere.on_bus_message(2, b"\x01")

@@ -11,7 +11,7 @@ from respraft.replica import applier
 from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.resp.replies import RESP3, encode
-from respraft.server.cluster.fingerprint_check import PATIENCE_S, Divergence
+from respraft.server.cluster.fingerprint_check import PATIENCE_S, FingerprintCheck
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.cluster.test_replaced_state import Standin
 
@@ -45,14 +45,14 @@ def falsify(node, *args):
 
 
 class Checks:
-    """The `Divergence` of each node, with the notices between them."""
+    """The `FingerprintCheck` of each node, with the notices between them."""
 
     def __init__(self, cluster):
         self.cluster = cluster
         self.now_s = 0.0
         self.wire = deque()
         self.of = {
-            node.id: Divergence(
+            node.id: FingerprintCheck(
                 Standin(node, None),
                 tell=partial(self.send, node.id),
                 give_up=node.replica.give_up_state,
@@ -73,7 +73,7 @@ class Checks:
             self.of[node_id].tick()
         while self.wire:
             sender, to, data = self.wire.popleft()
-            self.of[to].on_notice(sender, data)
+            self.of[to].on_bus_message(sender, data)
         return [node.id for node in self.cluster.live() if node.replica.snapshots.state_is_wrong]
 
     def alarms(self):
@@ -194,7 +194,7 @@ def test_only_the_last_entries_are_remembered():
 
 def test_a_notice_that_no_node_sends_is_refused():
     with pytest.raises(ValueError, match="Expected"):
-        Checks(cluster_of()).of[1].on_notice(2, b"\x00")
+        Checks(cluster_of()).of[1].on_bus_message(2, b"\x00")
 
 
 @pytest.mark.parametrize(("letters", "sent"), [("\\255ab", b"\xffab"), ("", b":  ")])

@@ -12,14 +12,14 @@ import msgspec
 from respraft.replica.answer import Refusal
 from respraft.replica.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
-from respraft.server.cluster.consistency_check import Comparing, Told
+from respraft.server.cluster.consistency_check import ConsistencyCheck, Told
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
 from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import member
 
 
 class Standin:
-    """The parts of a node that `Comparing` uses, without network and files of its own."""
+    """The parts of a node that `ConsistencyCheck` uses, without network and files of its own."""
 
     def __init__(self, node: Node, data_dir: Path) -> None:
         self.node_id = node.id
@@ -47,7 +47,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
             told.append(msgspec.msgpack.decode(notice, type=Told))
             news.set()
 
-        comparing = Comparing(cast(Any, Standin(node, tmp_path)), tell=tell, scan=scan)
+        comparing = ConsistencyCheck(cast(Any, Standin(node, tmp_path)), tell=tell, scan=scan)
         leader.replica.snapshots.propose_comparison()
         cluster.settle()
         cluster.advance(50)
@@ -58,7 +58,9 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
         assert cluster.install(node, cluster.take_snapshot(leader, node.id))
         cluster.settle()
         for other in {1, 2, 3} - {node.id}:
-            comparing.on_notice(other, msgspec.msgpack.encode(Told(first.version, first.index, b"right")))
+            comparing.on_bus_message(
+                other, msgspec.msgpack.encode(Told(first.version, first.index, b"right"))
+            )
         assert not node.replica.status().state_is_wrong
         comparing.close()
 
@@ -77,7 +79,7 @@ def test_the_only_voter_keeps_its_state_because_no_other_node_can_lead(tmp_path:
 
     async def run() -> None:
         standin = cast(Any, Standin(node, tmp_path))
-        Comparing(standin, tell=lambda _peer, _notice: None, scan=Future)._remember()
+        ConsistencyCheck(standin, tell=lambda _peer, _notice: None, scan=Future)._remember()
 
     asyncio.run(run())
     assert not node.replica.status().state_is_wrong
@@ -95,7 +97,7 @@ def test_a_node_that_becomes_the_only_voter_keeps_its_wrong_state(tmp_path: Path
     assert cluster.ask(node.id, "GET key") == [Refusal.LOADING]
 
     async def run() -> None:
-        comparing = Comparing(
+        comparing = ConsistencyCheck(
             cast(Any, Standin(node, tmp_path)), tell=lambda _peer, _notice: None, scan=Future
         )
         task = asyncio.create_task(comparing.run())

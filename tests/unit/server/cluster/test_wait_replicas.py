@@ -5,7 +5,7 @@ import pytest
 from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
-from respraft.server.cluster.wait_replicas import ALL_MS, ASK_MAX_S, ASK_MIN_S, Copies, certain_copies
+from respraft.server.cluster.wait_replicas import ALL_MS, ASK_MAX_S, ASK_MIN_S, ReplicaWaits, certain_copies
 from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.commands.fakes import FakeTimers
 
@@ -22,12 +22,14 @@ class Nodes:
         for number in self.others:
             self.copies.link_up(number)
 
-    def _make(self, node_id: NodeId) -> Copies:
+    def _make(self, node_id: NodeId) -> ReplicaWaits:
         def tell(to: NodeId, data: bytes) -> None:
             self.questions += to == 3
-            (self.copies if to == 1 else self.others[to]).on_notice(node_id, data)
+            (self.copies if to == 1 else self.others[to]).on_bus_message(node_id, data)
 
-        return Copies(self.timers, tell=tell, applied_index=lambda: self.applied[node_id], certain=lambda: 1)
+        return ReplicaWaits(
+            self.timers, tell=tell, applied_index=lambda: self.applied[node_id], certain=lambda: 1
+        )
 
     def wait(self, count: int, timeout_ms: int = 0) -> Reply | Deferred:
         return self.copies.wait("client", count, timeout_ms, lambda copies: copies)
@@ -115,7 +117,7 @@ def test_a_node_whose_link_has_ended_does_not_count() -> None:
 @pytest.mark.parametrize("data", [b"x", b"123456789", b"\xff" * 8])
 def test_a_notice_that_makes_no_sense_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="it has .*log index"):
-        Nodes().copies.on_notice(2, data)
+        Nodes().copies.on_bus_message(2, data)
 
 
 @pytest.mark.parametrize(

@@ -22,19 +22,19 @@ from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking, TrackingTable
-from respraft.server.cluster.backup_source import Downloads, Snapshots
+from respraft.server.cluster.backup_source import BackupSource, Snapshots
 from respraft.server.commands.table import COMMANDS, execute
 from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply
-from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.output_limits import SlowReaders
-from respraft.server.runtime.scheduler import LongWork, Turns
+from respraft.server.runtime.output_limits import OutputLimits
+from respraft.server.runtime.scheduler import LongWork, Scheduler
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.rates import Lately
+from respraft.server.stats.rates import Rates
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import (
     Counters,
@@ -108,10 +108,10 @@ STATUS = NodeStatus(
 )
 
 
-def make_history() -> History:
+def make_history() -> ChangeFeed:
     """Return a history without changes."""
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    return History(
+    return ChangeFeed(
         effects, applied_index=lambda: 1, revisions_max=lambda: 10, call_later=lambda _delay, _call: None
     )
 
@@ -132,9 +132,9 @@ def make_effects() -> EffectQueue:
     return EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
 
 
-def make_slow_readers() -> SlowReaders:
+def make_slow_readers() -> OutputLimits:
     """Return the default limits for subscribers. No time passes."""
-    return SlowReaders(lambda: CONFIG.client, time_s=lambda: 0.0, warn=lambda _text: None)
+    return OutputLimits(lambda: CONFIG.client, time_s=lambda: 0.0, warn=lambda _text: None)
 
 
 def make_subscriptions(tell: Callable[[int, bytes], None] = lambda _peer, _data: None) -> Subscriptions:
@@ -303,9 +303,9 @@ class FakeServer:
     long_work: LongWork = field(init=False)
     subscriptions: Subscriptions = field(default_factory=make_subscriptions)
     tracking: TrackingTable = field(default_factory=make_tracking)
-    history: History = field(default_factory=make_history)
+    history: ChangeFeed = field(default_factory=make_history)
     events: EventLog = field(default_factory=EventLog)
-    downloads: Downloads = field(default_factory=lambda: Downloads(cast(Snapshots, None)))
+    downloads: BackupSource = field(default_factory=lambda: BackupSource(cast(Snapshots, None)))
     """Nobody takes a snapshot."""
     status: NodeStatus = STATUS
     connections: list[FakeClient] = field(
@@ -321,14 +321,14 @@ class FakeServer:
     cluster: FakeCluster = field(default_factory=FakeCluster)
     keyspace: Keyspace = field(default_factory=Keyspace)
     counters_reset: bool = False
-    lately: Lately = field(default_factory=lambda: Lately(Counters, lambda: 0.0))
+    lately: Rates = field(default_factory=lambda: Rates(Counters, lambda: 0.0))
     saves: int = 0
     last_save_s: int = 1_700_000_000
     stops: bool = False
     is_embedded: bool = False
 
     def __post_init__(self) -> None:
-        self.long_work = LongWork(Turns(self.turns.append))
+        self.long_work = LongWork(Scheduler(self.turns.append))
 
     @property
     def blocked_clients(self) -> int:

@@ -14,7 +14,7 @@ from respraft.engine.multi import decode_transaction
 from respraft.engine.scripting import WRITES
 from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
-from respraft.replica.columns import ALIKE_MIN
+from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
@@ -28,16 +28,21 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.commands.views import NO_REPLY, Ask, LocalReply
 from respraft.server.connections.connection import LOCAL_COMMANDS_MAX, ClientConnection
 from respraft.server.connections.pipeline import (
-    ALIKE_MAX,
     BEHIND_WAIT_BYTES_MAX,
     GROUP_COMMANDS_START,
     GROUP_REPLY_BYTES,
     QUEUED_BYTES_MAX,
+    UNIFORM_MAX,
 )
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error
-from respraft.server.runtime.scheduler import IN_FLIGHT_COMMANDS_MAX, PASS_STEPS_MAX, STEPS_A_SECOND, Turns
+from respraft.server.runtime.scheduler import (
+    IN_FLIGHT_COMMANDS_MAX,
+    PASS_STEPS_MAX,
+    STEPS_A_SECOND,
+    Scheduler,
+)
 from respraft.server.stats.errorstats import ErrorCounts
 from tests.unit.server.commands.fakes import (
     FakeTimers,
@@ -118,7 +123,7 @@ class FakeOwner:
         self.sizes: list[int] = []
         self.soon: list[Callable[[], None]] = []
         self.clock_s = 0.0
-        self.turns = Turns(self.call_soon, lambda: self.clock_s)
+        self.turns = Scheduler(self.call_soon, lambda: self.clock_s)
         self.deferred = Deferred()  # The reply to RAFT.LEADER.
 
     def call_soon(self, callback: Callable[[], None]) -> None:
@@ -546,8 +551,8 @@ def test_other_transactions_with_one_command_stay_transactions(peer: Peer, line:
 
 
 def test_commands_of_a_transaction_that_are_alike_keep_their_places(peer: Peer) -> None:
-    sets = [f"SET a {number}" for number in range(ALIKE_MAX + 1)]
-    lines = ["GET a", *sets, "INCR a", *sets[:ALIKE_MIN], "SET a 1 EX 5", "INCR a"]
+    sets = [f"SET a {number}" for number in range(UNIFORM_MAX + 1)]
+    lines = ["GET a", *sets, "INCR a", *sets[:UNIFORM_MIN], "SET a 1 EX 5", "INCR a"]
     peer.send("MULTI", *lines, "EXEC")
     [([args], _)] = peer.owner.groups
     assert decode_transaction(args) == (words(*lines), [0] * len(lines), [])

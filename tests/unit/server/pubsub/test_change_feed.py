@@ -11,7 +11,7 @@ from respraft.engine.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
 from respraft.server.pubsub import change_feed as module
-from respraft.server.pubsub.change_feed import History
+from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.runtime.effect_queue import EffectQueue
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import FakeClient
@@ -32,11 +32,11 @@ class Watcher(FakeClient):
 
 def new_history(
     revisions_max: Callable[[], int] = lambda: 1000, applied_index: Callable[[], int] = lambda: 0
-) -> tuple[History, EffectQueue, list[Callable[[], None]]]:
+) -> tuple[ChangeFeed, EffectQueue, list[Callable[[], None]]]:
     """Return a history, the effects that it follows, and what it wants to run later."""
     passes: list[Callable[[], None]] = []
     effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    history = History(
+    history = ChangeFeed(
         effects,
         applied_index=applied_index,
         revisions_max=revisions_max,
@@ -66,7 +66,7 @@ def test_a_snapshot_can_turn_it_on() -> None:
     settings = {"max": 0}
     wanted: list[int] = []
     effects = EffectQueue(want=wanted.append, call_soon=lambda call: call())
-    History(
+    ChangeFeed(
         effects,
         applied_index=lambda: 0,
         revisions_max=lambda: settings["max"],

@@ -9,7 +9,7 @@ from respraft.server.pubsub.keyspace_notifications import (
     FORMS,
     KINDS,
     SETTING,
-    KeyEvents,
+    KeyspaceNotifications,
     normal_form,
     present_setting,
     to_number,
@@ -27,7 +27,7 @@ class Server:
             want=self.want, call_soon=lambda callback: callback(), inherited_index=lambda: inherited_index
         )
         self.setting = setting
-        self.events = KeyEvents(lambda: self.setting, self.queue)
+        self.events = KeyspaceNotifications(lambda: self.setting, self.queue)
         self.events.start(self.publish)
 
     def publish(self, messages: list[tuple[int, bytes, bytes]]) -> None:

@@ -6,61 +6,61 @@ import pytest
 from respraft.raft.message import NodeId
 from respraft.server.pubsub import remote_subscribers as module
 from respraft.server.pubsub.remote_subscribers import (
+    BUS_MESSAGE_BYTES_MAX,
     CHANNEL,
     NAME_BYTES,
     NAME_BYTES_MAX,
     NAMES_MAX,
-    NOTICE_BYTES_MAX,
     PATTERN,
     Name,
-    Neighbours,
+    RemoteSubscribers,
 )
-from respraft.server.runtime.bus import Notices
+from respraft.server.runtime.bus import Bus
 
 
-def pair(names: list[Name]) -> tuple[Neighbours, list[bytes]]:
+def pair(names: list[Name]) -> tuple[RemoteSubscribers, list[bytes]]:
     """Return what node 2 knows of a node with subscribers to these names, and the notices that it got."""
     notices: list[bytes] = []
-    sender = Neighbours(
+    sender = RemoteSubscribers(
         tell=lambda _to, data: notices.append(data),
         count=lambda *_: 1,
         names=lambda: iter(names),
         call_soon=lambda call: call(),
     )
-    receiver = Neighbours(
+    receiver = RemoteSubscribers(
         tell=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
     sender.link_up(2)
     for data in notices:
-        receiver.on_notice(1, data)
+        receiver.on_bus_message(1, data)
     return receiver, notices
 
 
 def test_a_notice_gets_to_the_same_part_of_the_other_server() -> None:
     sent: list[tuple[NodeId, bytes]] = []
-    notices = Notices(lambda to, data: sent.append((to, data)))
-    own = Neighbours(
+    notices = Bus(lambda to, data: sent.append((to, data)))
+    own = RemoteSubscribers(
         tell=notices.sender(b"s"), count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
     notices.receive(b"s", own)
     notices.sender(b"s")(2, b"\x90")
     assert sent == [(2, b"s\x90")]
-    notices.on_notice(2, sent[0][1])
+    notices.on_bus_message(2, sent[0][1])
     with pytest.raises(ValueError, match="truncated"):
-        notices.on_notice(2, b"s")
+        notices.on_bus_message(2, b"s")
 
 
 def test_a_notice_of_a_newer_release_is_ignored() -> None:
-    Notices(lambda *_: None).on_notice(2, b"?something")
+    Bus(lambda *_: None).on_bus_message(2, b"?something")
 
 
 def test_patterns_are_known_as_long_as_a_node_has_subscribers() -> None:
-    neighbours = Neighbours(
+    neighbours = RemoteSubscribers(
         tell=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
 
     def tell(sender: NodeId, *changes: tuple[int, bytes, int]) -> None:
-        neighbours.on_notice(sender, msgspec.msgpack.encode(changes))
+        neighbours.on_bus_message(sender, msgspec.msgpack.encode(changes))
 
     for peer in (2, 3):
         neighbours.link_up(peer)
@@ -79,14 +79,14 @@ def test_long_names_are_told_in_several_notices() -> None:
     names = {b"%d" % number + b"x" * (NAME_BYTES_MAX - 3) for number in range(100)}
     receiver, notices = pair([(CHANNEL, name) for name in [*names, b"x" * (NAME_BYTES_MAX + 1)]])
     assert set(receiver.names(CHANNEL)) == names
-    assert max(map(len, notices)) < NOTICE_BYTES_MAX
+    assert max(map(len, notices)) < BUS_MESSAGE_BYTES_MAX
 
 
 def test_a_node_cannot_fill_the_memory_of_others_with_names(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "NODE_BYTES_MAX", 10 * NAME_BYTES)
     receiver, _ = pair([(CHANNEL, b"%d" % number) for number in range(2 * NAMES_MAX)])
     assert len(list(receiver.names(CHANNEL))) == 10
-    receiver.on_notice(1, msgspec.msgpack.encode([(CHANNEL, b"0", 0), (CHANNEL, b"new", 1)]))
+    receiver.on_bus_message(1, msgspec.msgpack.encode([(CHANNEL, b"0", 0), (CHANNEL, b"new", 1)]))
     assert receiver.count(CHANNEL, b"new") == 1
 
 
@@ -104,4 +104,4 @@ def test_a_node_cannot_fill_the_memory_of_others_with_names(monkeypatch: pytest.
 def test_numbers_that_no_node_sends_are_refused(changes: list[tuple[int, bytes, int]]) -> None:
     receiver, _ = pair([])
     with pytest.raises(ValueError, match="Expected|pattern"):
-        receiver.on_notice(1, msgspec.msgpack.encode(changes))
+        receiver.on_bus_message(1, msgspec.msgpack.encode(changes))

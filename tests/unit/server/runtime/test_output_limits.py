@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from respraft.server.runtime.output_limits import SlowReaders
+from respraft.server.runtime.output_limits import OutputLimits
 from tests.unit.server.commands.fakes import CONFIG, FakeClient, FakeTimers
 
 
@@ -13,12 +13,12 @@ class Deaf(FakeClient):
         self.output_bytes += len(data)
 
 
-def make(hard: int, soft: int) -> tuple[SlowReaders, FakeTimers, Deaf]:
+def make(hard: int, soft: int) -> tuple[OutputLimits, FakeTimers, Deaf]:
     config = replace(
         CONFIG.client, subscriber_bytes_max=hard, subscriber_soft_bytes_max=soft, subscriber_soft_s=60
     )
     timers = FakeTimers()
-    return SlowReaders(lambda: config, time_s=timers.time, warn=lambda _text: None), timers, Deaf(1)
+    return OutputLimits(lambda: config, time_s=timers.time, warn=lambda _text: None), timers, Deaf(1)
 
 
 def test_a_client_above_the_hard_limit_is_disconnected_at_once() -> None:

@@ -1,12 +1,12 @@
 """The rates in INFO."""
 
-from respraft.server.stats.rates import Lately
+from respraft.server.stats.rates import Rates
 from respraft.server.stats.status import Counters
 
 
 def test_the_last_period_counts() -> None:
     now_s, totals = 10.0, Counters()
-    lately = Lately(lambda: totals, lambda: now_s)
+    lately = Rates(lambda: totals, lambda: now_s)
     assert lately.counted.commands == 0
     now_s, totals = 11.0, Counters(commands=100, input_bytes=5000)
     lately.tick()
@@ -17,6 +17,6 @@ def test_the_last_period_counts() -> None:
 
 def test_a_clock_that_stands_still_divides_nothing_by_zero() -> None:
     totals = Counters(commands=1)
-    lately = Lately(lambda: totals, lambda: 1.0)
+    lately = Rates(lambda: totals, lambda: 1.0)
     lately.tick()
     assert lately.seconds > 0
