@@ -3,20 +3,8 @@
 A write is acknowledged when a majority of the nodes has it on disk. Reads are not stale, unless the client
 allows it. Redis clients can connect to any node.
 
-The packages, from the lowest to the highest. Each one imports only lower ones, and a test checks that:
-
-    raft      the consensus core, without I/O, clock or random numbers
-    resp      the Redis protocol
-    storage   the log and the state on disk
-    peer      connections between nodes
-    keyspace  databases and keys, without Redis commands
-    commands  what the Redis commands do
-    replica   a replica: batches, sessions and read barriers around the consensus core
-    node      a replica with its storage and its connections
-    server    the Redis server: clients, administration, metrics
-    library   the classes of this module
-
 As a library: write a `Machine`, and run it with a `Node` or an `AsyncNode` (docs/library.md).
+docs/architecture.md describes the packages and their order.
 
 Importing respraft is fast, because the names below are imported when they are first used.
 """
@@ -53,9 +41,10 @@ if TYPE_CHECKING:
     from respraft.library.inspection import Entry, Status
     from respraft.library.machine import Context, Machine
     from respraft.raft.message import Entry as RaftEntry
-    from respraft.raft.message import SnapshotPoint
+    from respraft.raft.message import Index, SnapshotPoint, Term
     from respraft.raft.ready import HardState
     from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StartRefused, StorageFailed
+    from respraft.storage.log_head import Head, after_append, after_cut, after_install
     from respraft.storage.log_memory import MemoryLog
 
 __version__: Final = VERSION
@@ -71,6 +60,8 @@ __all__ = (
     "Entry",
     "Error",
     "HardState",
+    "Head",
+    "Index",
     "Loading",
     "LogStatus",
     "LogStore",
@@ -97,7 +88,11 @@ __all__ = (
     "Stopped",
     "StorageConfig",
     "StorageFailed",
+    "Term",
     "__version__",
+    "after_append",
+    "after_cut",
+    "after_install",
     "command",
 )
 
@@ -115,13 +110,19 @@ _MODULES: Final = {
     "Machine": "library.machine",
     "command": "library.commands",
     "RaftEntry": "raft.message",
+    "Index": "raft.message",
     "SnapshotPoint": "raft.message",
+    "Term": "raft.message",
     "HardState": "raft.ready",
     "LogStatus": "storage.interface",
     "LogStore": "storage.interface",
     "NodeIdentity": "storage.interface",
     "StartRefused": "storage.interface",
     "StorageFailed": "storage.interface",
+    "Head": "storage.log_head",
+    "after_append": "storage.log_head",
+    "after_cut": "storage.log_head",
+    "after_install": "storage.log_head",
     "MemoryLog": "storage.log_memory",
 }
 """The module of each name. All other names are errors of the library."""
