@@ -23,6 +23,7 @@ from respraft.engine.definition import (
     NO_SCRIPT,
     READONLY,
     WRITE,
+    Pushes,
     command,
     counted,
 )
@@ -43,13 +44,13 @@ _RANK_ZERO: Final = (
 )
 
 
-@command("LPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=4)
+@command("LPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, LIST), work=4)
 def lpush(ctx: Context, args: list[bytes]) -> int:
     """LPUSH key element [element ...]."""
     return push(ctx, args[1], args[2:], front=True)
 
 
-@command("RPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=4)
+@command("RPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, LIST), work=4)
 def rpush(ctx: Context, args: list[bytes]) -> int:
     """RPUSH key element [element ...]."""
     return push(ctx, args[1], args[2:], front=False)
@@ -260,6 +261,7 @@ def blmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]] | NullA
     flags=WRITE | DENY_OOM | NO_SCRIPT | BLOCKING,
     keys=FIRST_TWO,
     waits=waits_for(LIST, 3),
+    pushes=Pushes(2, LIST),
     work=8,
 )
 def brpoplpush(ctx: Context, args: list[bytes]) -> bytes | None:
@@ -274,6 +276,7 @@ def brpoplpush(ctx: Context, args: list[bytes]) -> bytes | None:
     flags=WRITE | DENY_OOM | NO_SCRIPT | BLOCKING,
     keys=FIRST_TWO,
     waits=waits_for(LIST, 5),
+    pushes=Pushes(2, LIST),
     work=8,
 )
 def blmove(ctx: Context, args: list[bytes]) -> bytes | None:

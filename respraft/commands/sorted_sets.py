@@ -23,6 +23,7 @@ from respraft.engine.definition import (
     NO_SCRIPT,
     READONLY,
     WRITE,
+    Pushes,
     command,
     counted,
 )
@@ -55,7 +56,7 @@ _INCREMENT: Final = _NO_OPTIONS._replace(increments=True)
 _ADD_OPTIONS: Final = (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR")
 
 
-@command("ZADD", arity=-4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=4)
+@command("ZADD", arity=-4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, SORTED_SET), work=4)
 def zadd(ctx: Context, args: list[bytes]) -> int | float | None:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
     first = 2

@@ -19,9 +19,10 @@ from respraft.commands.stream_ids import (
 )
 from respraft.engine.context import Context
 from respraft.engine.costs import spend_more, spend_on_nodes
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, Pushes, command
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import parse_int64
+from respraft.keyspace.record import STREAM
 from respraft.keyspace.streams import LOWEST_ID, Stream
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
@@ -97,7 +98,7 @@ def entry_reply(entry: tuple[bytes, list[bytes]]) -> list[bytes | list[bytes]]:
     return [format_id(entry[0]), entry[1]]
 
 
-@command("XADD", arity=-5, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=1)
+@command("XADD", arity=-5, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, STREAM), work=1)
 def xadd(ctx: Context, args: Args) -> bytes | None:
     """Add an entry, and trim the stream if the options say so; return the id of the entry."""
     key = args[1]

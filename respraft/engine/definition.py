@@ -117,6 +117,14 @@ ALL: Final = KeyRange(1, -1, 1)
 ALL_BUT_LAST: Final = KeyRange(1, -2, 1)
 EVERY_OTHER: Final = KeyRange(1, -1, 2)
 
+
+class Pushes(NamedTuple):
+    """The key to which a command adds elements. A client that is blocked on it is tried in the same entry."""
+
+    position: int
+    type: int
+
+
 MoreKeys: TypeAlias = Callable[[Args], list[bytes]]
 """Finds keys among the words of a command. It must not raise an exception, whatever the words are."""
 
@@ -162,6 +170,7 @@ class Definition:
     """None if the command exists only through its subcommands."""
     together: BatchFunction | None = None
     waits: Waits | None = None
+    pushes: Pushes | None = None
     flags: int = 0
     keys: KeyRange = NO_KEYS
     more_keys: MoreKeys | None = None
@@ -230,6 +239,7 @@ def command(
     work_each: int = 0,
     together: BatchFunction | None = None,
     waits: Waits | None = None,
+    pushes: Pushes | None = None,
     counts_words: bool = False,
     documentation: Mapping[str, Any] | None = None,
 ) -> Callable[[Function], Function]:
@@ -253,6 +263,7 @@ def command(
         work_each: What each word beyond the least number adds to it.
         together: Runs many calls of the command at once: see `BatchFunction`.
         waits: For commands that wait for a key.
+        pushes: For commands that add elements for which blocked clients wait.
         counts_words: The function refuses a wrong number of words.
         documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).
     """
@@ -267,6 +278,7 @@ def command(
             function=function,
             together=together,
             waits=waits,
+            pushes=pushes,
             flags=flags | MOVABLE_KEYS if more_keys else flags,
             keys=keys,
             more_keys=more_keys,

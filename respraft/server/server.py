@@ -124,7 +124,7 @@ class Server(Connections):
             inherited_index=lambda: self.replica.inherited_index,
         )
         self._absent_keys = AbsentKeys(self.effects, lambda key: self.stocks().holders_of(key))
-        self.waiting = BlockedClients(self, self.effects, self._loop, self.slow_log.meter)
+        self.waiting = BlockedClients(self, self.effects, self._loop, self.slow_log.meter, table.lookup)
         self.key_events = KeyspaceNotifications(
             lambda: present_setting(self.settings(), self.client_config), self.effects
         )

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
+from respraft.commands.registry import lookup
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.replica.answer import Refusal
@@ -49,6 +50,7 @@ class Room:
             self.effects,
             self,
             node.machine.meter,
+            lookup,
             keys_max=rng.choice((KEYS_MAX, KEYS_MAX, 2)),
             keys_bytes_max=rng.choice((KEYS_BYTES_MAX, KEYS_BYTES_MAX, 4000)),
             clock_s=count(

@@ -44,7 +44,7 @@ from respraft.engine.effects import (
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction
 from respraft.engine.ready_keys import ReadyKeys
-from respraft.keyspace.record import LIST, SORTED_SET, STREAM
+from respraft.keyspace.record import LIST, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
@@ -179,44 +179,6 @@ class Request:
         self._failed(self.waiters)
 
 
-# Finds the keys that a group of commands adds elements to, before the commands run.
-#
-# The result may be wrong, because a command may fail. `blocking.py` uses it only to try clients earlier.
-
-
-_PUSHES: Final = {
-    b"LPUSH": (1, LIST),
-    b"RPUSH": (1, LIST),
-    b"BLMOVE": (2, LIST),
-    b"BRPOPLPUSH": (2, LIST),
-    b"ZADD": (1, SORTED_SET),
-    b"XADD": (1, STREAM),
-}
-"""Commands that add an element, with the position and the type of the key that gets it."""
-
-
-def pushes_of(group: CommandGroup) -> list[tuple[Name, int]]:
-    """Return key and type of each push in a group, also inside transactions."""
-    pushes: list[tuple[Name, int]] = []
-    for args in group.writes:
-        if args[0] == TRANSACTION:
-            transaction = decode_transaction(args)
-            for database, inner in zip(transaction.databases, transaction.commands, strict=True):
-                add_push(pushes, database, inner)
-        else:
-            add_push(pushes, group.database, args)
-    return pushes
-
-
-def add_push(pushes: list[tuple[Name, int]], database: int, args: Args) -> None:
-    """Append key and type of a command to `pushes` if it is a push."""
-    words = original(args)
-    push = _PUSHES.get(words[0].upper())
-    if push is not None:
-        position, kind = push
-        pushes.append(((database, words[position]), kind))
-
-
 KINDS: Final = GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED
 """Effects after which a waiting command may find something."""
 
@@ -285,6 +247,7 @@ class BlockedClients:
         effects: EffectQueue,
         loop: asyncio.AbstractEventLoop,
         meter: Meter,
+        lookup: Callable[[bytes], Definition | None],
         *,
         keys_max: int = KEYS_MAX,
         keys_bytes_max: int = KEYS_BYTES_MAX,
@@ -295,6 +258,7 @@ class BlockedClients:
         self._effects = effects
         self._loop = loop
         self._meter = meter
+        self._lookup = lookup
         self._clock_s = clock_s
         # For each key and queue those who wait; the first one has waited longest.
         self._queues: dict[Name, dict[QueueName, dict[BlockedClient, None]]] = {}
@@ -393,7 +357,7 @@ class BlockedClients:
         push has been executed."""
         if not self._queues or not group.writes or isinstance(group.client, Request):
             return
-        pushes = pushes_of(group)
+        pushes = self._pushes_of(group)
         pushed = {name for name, _ in pushes}
         first: Name | None = None
         steps = keys = 0
@@ -417,7 +381,7 @@ class BlockedClients:
                 ):
                     self._try(waiter, name)
                     if waiter.waits.for_keys is None:
-                        add_push(pushes, waiter.database, waiter.args)
+                        self._add_push(pushes, waiter.database, waiter.args)
 
     def on_effects(self, effects: Sequence[KeyEffect]) -> None:
         """Try clients for whose keys something has happened."""
@@ -533,6 +497,25 @@ class BlockedClients:
             self._serve({name: 0 for name in names if stocks.type_of(*name) != STREAM})
 
     # -- Whom to try ---------------------------------------------------------------------------------
+
+    def _pushes_of(self, group: CommandGroup) -> list[tuple[Name, int]]:
+        """Return key and type of each push in a group, also inside transactions. A push may still fail."""
+        pushes: list[tuple[Name, int]] = []
+        for args in group.writes:
+            if args[0] == TRANSACTION:
+                transaction = decode_transaction(args)
+                for database, inner in zip(transaction.databases, transaction.commands, strict=True):
+                    self._add_push(pushes, database, inner)
+            else:
+                self._add_push(pushes, group.database, args)
+        return pushes
+
+    def _add_push(self, pushes: list[tuple[Name, int]], database: int, args: Args) -> None:
+        args = original(args)
+        definition = self._lookup(args[0])
+        if definition is not None and definition.pushes is not None:
+            position, kind = definition.pushes
+            pushes.append(((database, args[position]), kind))
 
     def _serve(self, names: Mapping[Name, int]) -> None:
         """Try as many of the clients that wait for these keys as would find something.

@@ -80,6 +80,7 @@ class Node:
             self._effects,
             loop,
             self.keyspace.machine.meter,
+            lookup,
             keys_max=keys_max,
             keys_bytes_max=keys_bytes_max,
             clock_s=lambda: self.looks * self.look_s,
