@@ -23,13 +23,13 @@ candidates() {
 judge='
 import ensurepip, sys, sysconfig, venv
 from pathlib import Path
-from respraft import build
+from respraft import version
 headers = Path(sysconfig.get_path("include"), "Python.h").exists()
 if sys.version_info >= (3, 11):
-    print("best" if headers and build.optimised() else "usable")'
+    print("best" if headers and version.optimised() else "usable")'
 
 try() { # Make the environment with this interpreter and exit. Return if that fails.
-    echo "Setting up $directory with $1, Python $("$1" -c 'from respraft import build; print(build.python())') ..." >&2
+    echo "Setting up $directory with $1, Python $("$1" -c 'from respraft import version; print(version.python())') ..." >&2
     "$1" -m venv "$directory" >&2 && exit
     rm -rf "$directory"
 }
