@@ -1,5 +1,6 @@
-# Alerts for Prometheus. Each cluster must be one job. `critical`: the cluster does not serve clients. `warning`: look
-# at it today. Each description says what to do. `make generate` copies the descriptions into docs/operating.md.
+# Alerting rules for Prometheus. Each cluster must be one job, with "respraft" in its name. `critical`: the cluster does
+# not serve clients, or soon will not. `warning`: look at it today. Each description says what to do. `make generate`
+# copies the descriptions into docs/monitoring.md.
 groups:
   - name: respraft
     rules:
@@ -37,7 +38,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
-          description: The node refuses its clients with CLUSTERDOWN. It cannot reach the other nodes, or it was removed from the
+          description: >-
+            The node refuses its clients with CLUSTERDOWN. It cannot reach the other nodes, or it was removed from the
             cluster. Check its network, and look at RAFT.STATUS.
 
       - alert: RespraftMembershipChangeStuck
@@ -45,7 +47,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a change of members has taken 10 minutes so far"
+          summary: "{{ $labels.job }}: a membership change has been running for 10 minutes"
           description: >-
             No other change is possible until it is complete. RAFT.NODE LIST shows which node has not caught up. Start
             that node, or cancel the change with RAFT.NODE REMOVE.
@@ -84,7 +86,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one write in a hundred takes over 0.5 s"
+          summary: "{{ $labels.instance }}: the p99 latency of writes is over 0.5 s"
           description: >-
             Look for the cause in the dashboard: fsync times, apply times, round trip times and event loop lag.
 
@@ -93,7 +95,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one {{ $labels.family }} command in a hundred keeps the node busy for over 10 ms"
+          summary: "{{ $labels.instance }}: the p99 execution time of {{ $labels.family }} commands is over 10 ms"
           description: >-
             All clients of the node wait during this time. SLOWLOG GET on this node shows the commands. Read large collections
             in parts, and let scripts do less at once.
@@ -104,7 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the disk takes over 0.1 s to sync a log write"
-          description: Each write takes at least this long. Another program uses the disk, or the disk is failing.
+          description: Each write takes at least this long. Another process loads the disk, or the disk is failing.
 
       - alert: RespraftDiskNearlyFull
         expr: respraft_disk_free_bytes < 1073741824
@@ -123,7 +125,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} unusually large collections"
           description: >-
-            RAFT.EVENTS and the logs of the nodes name them. Perhaps no program reads a queue, or no program removes old
+            RAFT.EVENTS and the logs of the nodes name them. Perhaps a queue has no consumer, or nothing trims old
             elements. If a collection should be so large, raise client.large_collection_elements and
             client.large_collection_bytes.
 
@@ -140,9 +142,9 @@ groups:
         expr: increase(respraft_snapshots_total{outcome="failed"}[15m]) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a snapshot for a node that is too far behind fails again and again"
+          summary: "{{ $labels.instance }}: snapshot transfers to a lagging follower keep failing"
           description: >-
-            The other node cannot catch up, so the cluster has one working node less. The logs of both nodes say why: a full
+            The follower cannot catch up, so the cluster tolerates one failure fewer. The logs of both nodes say why: a full
             disk, a port that cannot be reached, or a transfer that takes so long that the log exceeds
             raft.keep_bytes_max meanwhile.
 
@@ -154,16 +156,16 @@ groups:
           description: >-
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
             leader, which it does by itself. Check the memory and the disk of its host. If they are sound, report a
-            defect of respraft. If the logs say that no majority
-            has the same data, you must act: see "When nodes have different data" in the operating guide.
+            bug. If the logs say that no majority has the same data, you must act: see "When nodes have different data"
+            in docs/operating.md.
 
       - alert: RespraftInternalError
         expr: increase(respraft_internal_errors_total[2h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a command has failed because of a defect of respraft"
+          summary: "{{ $labels.instance }}: a command has failed because of a bug in respraft"
           description: >-
-            `RAFT.EVENTS` on this node names the command, and its log has a traceback. Report both.
+            RAFT.EVENTS on this node names the command, and its log has a traceback. Report both.
 
       - alert: RespraftItemCannotBeLoaded
         expr: max by (job) (respraft_unloadable_items) > 0
@@ -171,7 +173,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: a stored user, setting or function library cannot be loaded"
           description: >-
-            This item does not work, and all others do. `RAFT.EVENTS` names it. Set it again, or delete it.
+            Only this item is affected. RAFT.EVENTS names it. Set it again, or delete it.
 
       - alert: RespraftBackupFails
         expr: increase(respraft_backups_total{outcome="failed"}[15m]) > 2
@@ -189,7 +191,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the state has not been flushed for {{ $value }} entries"
           description: >-
-            The log grows, and the next start takes longer. The disk is too slow, or raft.compact_bytes and
+            The Raft log is not compacted, so it grows and the next start takes longer. The disk is too slow, or raft.compact_bytes and
             raft.compact_entries are too high.
 
       - alert: RespraftApplyBehind
@@ -199,7 +201,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} committed entries that are not applied"
           description: >-
-            The clients of the node wait. It replays its log after a start, or its processor is too slow for the load.
+            The clients of the node wait. It replays its log after a start, or its CPU is too slow for the load.
 
       - alert: RespraftEventLoopLag
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1
@@ -207,16 +209,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the event loop is over 0.1 s late"
-          description: The machine is overloaded, or single commands take too long.
+          description: The host is overloaded, or single commands take too long.
 
       - alert: RespraftNodeFreezes
         expr: increase(respraft_loop_lag_seconds_count[15m]) - ignoring (le) increase(respraft_loop_lag_seconds_bucket{le="0.5"}[15m]) > 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has stood still for over 0.5 s, {{ $value | printf \"%.0f\" }} times in 15 minutes"
+          summary: "{{ $labels.instance }} has stalled for over 0.5 s, {{ $value | printf \"%.0f\" }} times in 15 minutes"
           description: >-
-            A leader that stands still loses its leadership. If SLOWLOG GET shows no slow command, the machine has
-            stopped the process: it swaps, its processor is overloaded, or the virtual machine is paused for backups.
+            A leader that stalls loses its leadership. If SLOWLOG GET shows no slow command, the host has paused the
+            process: it swaps, its CPU is overloaded, or the virtual machine is suspended for backups.
 
       - alert: RespraftClockSkew
         expr: abs(respraft_log_clock_skew_seconds) > 2
@@ -231,7 +233,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses connections of clients"
+          summary: "{{ $labels.instance }} refuses client connections"
           description: Raise client.max_clients and the limit for open files, or find out who opens so many connections.
 
       - alert: RespraftFileDescriptorsLow

@@ -18,7 +18,7 @@
 #
 #   docker compose -f conf/compose.yaml --profile monitoring up --build
 #
-# Metrics, Prometheus and Grafana have no password. All ports can be reached only from this machine.
+# Metrics, Prometheus and Grafana have no password. All ports can be reached only from this host.
 
 name: respraft
 

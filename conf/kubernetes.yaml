@@ -6,14 +6,14 @@
 #       --from-literal=cluster_secret=$(openssl rand -hex 32)
 #   kubectl apply -f conf/kubernetes.yaml
 #
-# Programs in the same namespace connect to respraft:7001. All nodes take reads and writes.
+# Clients in the same namespace connect to respraft:7001. All nodes take reads and writes.
 
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: respraft
 data:
-  # ID becomes the number of the pod plus 1. conf/respraft.toml explains each key.
+  # ID becomes the ordinal of the pod plus 1. conf/respraft.toml explains each key.
   respraft.toml: |
     [node]
     id = ID
@@ -45,7 +45,7 @@ spec:
   ports:
     - {name: redis, port: 7001}
 ---
-# Gives each node a name. Nodes must find each other before they are ready.
+# A headless service gives each node a DNS name. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -60,7 +60,7 @@ spec:
     - {name: peer, port: 7101}
     - {name: http, port: 7201}
 ---
-# At most one node at a time may be stopped for maintenance.
+# At most one node at a time may be evicted, so that the cluster keeps its quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -108,7 +108,7 @@ spec:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
             - {name: http, containerPort: 7201}
-          # /livez and not /readyz, because a node that waits for the other nodes must not be restarted.
+          # /livez and not /readyz, because a node that waits for a quorum must not be restarted.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10

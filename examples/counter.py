@@ -1,4 +1,4 @@
-"""A counter that three programs share. It continues to work when one of them ends.
+"""A counter that three programs share. It keeps working when one of them dies.
 
 Run each program in its own terminal, and type numbers:
 

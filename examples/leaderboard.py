@@ -5,7 +5,7 @@
     redis-cli -p 7002 BOARD.ADD chess bob 20
     redis-cli -p 7003 BOARD.TOP chess 10
 
-In production, run each node on its own machine.
+In production, run each node on its own host.
 """
 
 import asyncio

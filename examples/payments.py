@@ -1,6 +1,9 @@
 """Payments that are made once, whatever fails between this program and the cluster.
 
-.venv/bin/python examples/payments.py 7001 7002 7003
+Start a cluster with `make cluster`. Then:
+
+    .venv/bin/pip install redis
+    .venv/bin/python examples/payments.py 7001 7002 7003
 """
 
 import itertools

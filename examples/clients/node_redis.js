@@ -6,7 +6,7 @@ const sentinelRootNodes = nodes.map(([host, port]) => ({ host, port: Number(port
 
 (async () => {
   const redis = createSentinel({ name: "mymaster", sentinelRootNodes });
-  redis.on("error", () => {}); // Says that a node does not answer. Without this, the program ends.
+  redis.on("error", () => {}); // Fires when a node is down. Without a handler, the process exits.
   await redis.connect();
   for (;;) console.log(await redis.incr("count"));
 })();

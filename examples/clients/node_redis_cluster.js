@@ -10,7 +10,7 @@ const rootNodes = process.argv.slice(2).map((node) => ({ url: `redis://${node}` 
     // Ask for the next leader 100 ms after a connection has ended. The default is 5 s.
     topologyRefreshOnReconnectionAttemptStrategy: 100,
   });
-  redis.on("error", () => {}); // Says that a node does not answer. Without this, the program ends.
+  redis.on("error", () => {}); // Fires when a node is down. Without a handler, the process exits.
   await redis.connect();
   for (;;) {
     // Commands that were sent to a dead node fail. The driver does not send them again.
