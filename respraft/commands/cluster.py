@@ -27,16 +27,16 @@ def keyslot(_ctx: Context, args: Args) -> int:
     return slot_of(args[2])
 
 
-@command("CLUSTER|COUNTKEYSINSLOT", arity=3, flags=STALE, kind=Kind.READ)
+@command("CLUSTER|COUNTKEYSINSLOT", arity=3, flags=STALE, kind=Kind.READ, differs=True)
 def countkeysinslot(ctx: Context, args: Args) -> int:
-    """Return how many keys a slot has. This looks at all keys."""
+    """Count the keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
     slot = _parse_slot(args[2])
     return sum(read_keys(ctx, lambda keys: [len(_in_slot(slot, keys))]))
 
 
-@command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ)
+@command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ, differs=True)
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
-    """Return some keys of a slot. This looks at all keys."""
+    """Find keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
     slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
     return read_keys(ctx, partial(_in_slot, slot), most)
 

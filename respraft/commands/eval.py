@@ -106,9 +106,9 @@ def evalsha_ro(ctx: Context, args: Args) -> Reply:
     return scripting.run(args, scripting.text_of(args[1]), must_read=True)
 
 
-@command("SCRIPT|LOAD", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.WRITE)
+@command("SCRIPT|LOAD", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.WRITE, differs=True)
 def load(ctx: Context, args: Args) -> Reply:
-    """Keep a script without running it; return its SHA-1."""
+    """Store a script on all nodes, also across restarts. Return its SHA-1."""
     text = args[2]
     spend_on_code(ctx, text)
     ctx.scripting.interpreter.compile(text)
@@ -134,9 +134,9 @@ def flush(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-@command("SCRIPT|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ)
+@command("SCRIPT|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
 def kill(_ctx: Context, _args: Args) -> Reply:
-    """Refuse, because scripts end by themselves. One node alone must not stop a script of the log."""
+    """Fail with NOTBUSY. A script ends at its instruction limit, and one node alone must not stop it."""
     raise ReplyError("NOTBUSY", "No scripts in execution right now.")
 
 

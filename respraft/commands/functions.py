@@ -196,18 +196,18 @@ def restore(ctx: Context, args: Args) -> Reply:
     return OK
 
 
-@command("FUNCTION|STATS", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ)
+@command("FUNCTION|STATS", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
 def stats(ctx: Context, _args: Args) -> Reply:
-    """Count libraries and functions. None runs: a function never runs beside another command."""
+    """Count libraries and functions. It never shows a running function."""
     libraries = _libraries(ctx)
     functions = sum([len(library.functions) for library in libraries.values()])
     counts = {b"libraries_count": len(libraries), b"functions_count": functions}
     return {b"running_script": None, b"engines": {b"LUA": counts}}
 
 
-@command("FUNCTION|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ)
+@command("FUNCTION|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
 def kill(_ctx: Context, _args: Args) -> Reply:
-    """Refuse: see SCRIPT KILL."""
+    """Fail with NOTBUSY, as SCRIPT KILL does."""
     raise ReplyError("NOTBUSY", "No scripts in execution right now.")
 
 

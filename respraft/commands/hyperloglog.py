@@ -104,9 +104,9 @@ def pfadd(ctx: Context, args: Args) -> int:
     return 1
 
 
-@command("PFCOUNT", arity=-2, flags=READONLY, keys=ALL)
+@command("PFCOUNT", arity=-2, flags=READONLY, keys=ALL, differs=True)
 def pfcount(ctx: Context, args: Args) -> int:
-    """Return the estimated number of different elements in one or all of the keys."""
+    """Estimate the cardinality of the union of HyperLogLogs. It does not cache the result in the key."""
     ctx.spend(len(args) * REGISTERS // 100)
     return _estimate(_union(_present(ctx, args[1:])))
 

@@ -33,9 +33,9 @@ _TYPES: Final = {kind: SimpleString(name) for kind, name in TYPE_NAMES.items()}
 
 
 @command("DEL", arity=-2, flags=WRITE, keys=ALL)
-@command("UNLINK", arity=-2, flags=WRITE | FAST, keys=ALL)
+@command("UNLINK", arity=-2, flags=WRITE | FAST, keys=ALL, differs=True)
 def del_(ctx: Context, args: list[bytes]) -> int:
-    """Delete keys; return how many there were. The size of their values does not matter."""
+    """Delete keys at once; return how many there were. The size of their values does not matter."""
     ctx.spend(len(args) - 1)
     deleted = [key for key in args[1:] if ctx.delete(key)]
     for key in deleted:
@@ -44,7 +44,7 @@ def del_(ctx: Context, args: list[bytes]) -> int:
 
 
 @command("EXISTS", arity=-2, flags=READONLY | FAST, keys=ALL)
-@command("TOUCH", arity=-2, flags=READONLY | FAST, keys=ALL)
+@command("TOUCH", arity=-2, flags=READONLY | FAST, keys=ALL, differs=True)
 def exists(ctx: Context, args: list[bytes]) -> int:
     """Return how many of the keys exist. A key that is named twice counts twice.
 
@@ -111,18 +111,18 @@ def dbsize(ctx: Context, _args: list[bytes]) -> int:
     return ctx.count()
 
 
-@command("FLUSHDB", arity=-1, flags=WRITE, work=5)
+@command("FLUSHDB", arity=-1, flags=WRITE, work=5, differs=True)
 def flushdb(ctx: Context, args: list[bytes]) -> SimpleString:
-    """Delete all keys of the database. ASYNC and SYNC do the same here: one small write."""
+    """Delete the keys of the database. ASYNC and SYNC do the same."""
     _check_flush_option(args)
     ctx.clear(ctx.database)
     ctx.notify(DATABASE_CHANGED, "flushdb", b"")
     return OK
 
 
-@command("FLUSHALL", arity=-1, flags=WRITE, work=5)
+@command("FLUSHALL", arity=-1, flags=WRITE, work=5, differs=True)
 def flushall(ctx: Context, args: list[bytes]) -> SimpleString:
-    """Delete all keys of all databases. ASYNC and SYNC do the same here: one small write."""
+    """Delete the keys of all databases. ASYNC and SYNC do the same."""
     _check_flush_option(args)
     ctx.clear(None)
     for database in range(DATABASES):

@@ -89,9 +89,9 @@ _HELP: Final = (
 )
 
 
-@command("OBJECT|ENCODING", arity=3, flags=READONLY, keys=SECOND)
+@command("OBJECT|ENCODING", arity=3, flags=READONLY, keys=SECOND, differs=True)
 def encoding(ctx: Context, args: Args) -> bytes | None:
-    """Return the name of the form in which Redis would keep the value."""
+    """Return the encoding that Redis would use. For a string it depends on the value alone."""
     record = ctx.find(args[2])
     if record is None:
         return None
@@ -104,21 +104,21 @@ def encoding(ctx: Context, args: Args) -> bytes | None:
     return b"embstr" if length_of(record) <= EMBEDDED_BYTES_MAX else b"raw"
 
 
-@command("OBJECT|REFCOUNT", arity=3, flags=READONLY, keys=SECOND)
+@command("OBJECT|REFCOUNT", arity=3, flags=READONLY, keys=SECOND, differs=True)
 def refcount(ctx: Context, args: Args) -> int | None:
-    """Return 1 for each key: values are never shared."""
+    """Return 1 for every existing key."""
     return 1 if ctx.exists(args[2]) else None
 
 
-@command("OBJECT|IDLETIME", arity=3, flags=READONLY, keys=SECOND)
+@command("OBJECT|IDLETIME", arity=3, flags=READONLY, keys=SECOND, differs=True)
 def idletime(ctx: Context, args: Args) -> int | None:
-    """Return 0 for each key: nobody notes when a key was used last, because no key is evicted."""
+    """Return 0 for every existing key, because keys have no access time."""
     return 0 if ctx.exists(args[2]) else None
 
 
-@command("OBJECT|FREQ", arity=3, flags=READONLY, keys=SECOND)
+@command("OBJECT|FREQ", arity=3, flags=READONLY, keys=SECOND, differs=True)
 def freq(ctx: Context, args: Args) -> None:
-    """Refuse, as Redis does unless it evicts the keys that are used least."""
+    """Fail for every existing key, as in Redis without an LFU policy."""
     if ctx.exists(args[2]):
         raise ReplyError(
             "ERR",
@@ -133,9 +133,9 @@ def object_help(_ctx: Context | None, _args: Args) -> Reply:
     return help_reply("OBJECT", _HELP)
 
 
-@command("MEMORY|USAGE", arity=-3, flags=READONLY, keys=SECOND)
+@command("MEMORY|USAGE", arity=-3, flags=READONLY, keys=SECOND, differs=True)
 def usage(ctx: Context, args: Args) -> int | None:
-    """Return about how much memory the key would take if all of it were in memory."""
+    """Estimate the memory that a key would take if all of it were cached. SAMPLES is ignored."""
     if len(args) not in (3, 5) or (len(args) == 5 and args[3].upper() != b"SAMPLES"):
         raise syntax_error()
     if len(args) == 5 and parse_int64(args[4]) < 0:
@@ -197,10 +197,10 @@ def dump(ctx: Context, args: Args) -> bytes | None:
     return None if record is None else seal(encode_value(ctx, args[1], record))
 
 
-@command("RESTORE", arity=-4, flags=WRITE | DENY_OOM, keys=FIRST)
-@command("RESTORE-ASKING", arity=-4, flags=WRITE | DENY_OOM | ASKING, keys=FIRST)
+@command("RESTORE", arity=-4, flags=WRITE | DENY_OOM, keys=FIRST, differs=True)
+@command("RESTORE-ASKING", arity=-4, flags=WRITE | DENY_OOM | ASKING, keys=FIRST, differs=True)
 def restore(ctx: Context, args: Args) -> SimpleString:
-    """Create a key from what DUMP returned."""
+    """Create a key from the reply of DUMP. IDLETIME and FREQ are ignored."""
     key = args[1]
     replaces, absolute = _parse_restore_options(args[4:])
     if not replaces and ctx.exists(key):

@@ -6,13 +6,15 @@ from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.resp.local_count import LocalCount
 
 
-@command("PUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, kind=Kind.WRITE)
+@command("PUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, kind=Kind.WRITE, differs=True)
 def publish(ctx: Context, args: Args) -> int:
-    """Send a message to the subscribers of a channel; return how many they are."""
+    """Send a message through the log to the subscribers of all nodes. In a script it returns 0."""
     return LocalCount(ctx.publish(MESSAGE, args[1], args[2]))
 
 
-@command("SPUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, keys=FIRST, kind=Kind.WRITE)
+@command(
+    "SPUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, keys=FIRST, kind=Kind.WRITE, differs=True
+)
 def spublish(ctx: Context, args: Args) -> int:
-    """Send a message to the subscribers of a shard channel; return how many they are."""
+    """Send a message through the log to the subscribers of a shard channel, as PUBLISH does."""
     return LocalCount(ctx.publish(SHARD_MESSAGE, args[1], args[2]))

@@ -98,9 +98,13 @@ def _group_of(args: Args) -> bytes:
     more_keys=read_keys,
     waits=Waits(_block_timeout, STREAM, _read_count, _for_keys, after=_id_after),
     work=10,
+    differs=True,
 )
 def xread(ctx: Context, args: Args) -> PairMap | NullArray:
-    """Return the entries behind an id, for each stream that has some."""
+    """Return newer entries of streams, or block.
+
+    The id `+` of Redis 7.4 means the last entry, but not in a transaction or script that writes.
+    """
     options = _parse_options(args, in_group=False)
     wanted: list[tuple[bytes, Stream, bytes]] = []
     last_ids: list[bytes] = []

@@ -184,6 +184,8 @@ class Definition:
     """What each word beyond the least number adds to it."""
     documentation: Mapping[str, Any] | None = None
     """See `command`."""
+    differs: bool = False
+    """See `command`."""
     counts_words: bool = False
     """The function checks the number of words itself. EXEC does this, to end its transaction."""
     subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
@@ -242,6 +244,7 @@ def command(
     pushes: Pushes | None = None,
     counts_words: bool = False,
     documentation: Mapping[str, Any] | None = None,
+    differs: bool = False,
 ) -> Callable[[Function], Function]:
     """Define the command whose work the decorated function does. One function may have several names.
 
@@ -266,6 +269,8 @@ def command(
         pushes: For commands that add elements for which blocked clients wait.
         counts_words: The function refuses a wrong number of words.
         documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).
+        differs: Redis's summary would mislead. docs/commands.md prints the function's docstring in its place,
+            so write that for users. COMMAND DOCS keeps the summary.
     """
     if kind is None:
         kind = Kind.WRITE if flags & WRITE else Kind.READ if flags & READONLY else Kind.LOCAL
@@ -288,6 +293,7 @@ def command(
             work=work,
             work_each=work_each,
             documentation=documentation,
+            differs=differs,
         )
         _defined.setdefault(function.__module__, []).append(definition)
         return function

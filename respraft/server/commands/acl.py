@@ -75,9 +75,9 @@ _HELP: Final = (
 _log: Final = logging.getLogger("respraft.acl")
 
 
-@command("ACL|SETUSER", arity=-3, flags=_FLAGS)
+@command("ACL|SETUSER", arity=-3, flags=_FLAGS, differs=True)
 def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
-    """Create a user, or change the rules of one."""
+    """Create or change a user on all nodes. It survives restarts."""
     if has_spaces(args[2]):
         raise ReplyError("ERR", "Usernames can't contain spaces or null characters")
     return set_rules(server, args[2], args[3:])
@@ -94,9 +94,9 @@ def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
     return _change(server, command)
 
 
-@command("ACL|DELUSER", arity=-3, flags=_FLAGS)
+@command("ACL|DELUSER", arity=-3, flags=_FLAGS, differs=True)
 def deluser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
-    """Delete users, and close their connections. Return how many there were."""
+    """Delete users on all nodes and close their connections. Return how many there were."""
     if DEFAULT in args[2:]:
         raise ReplyError("ERR", "The 'default' user cannot be removed")
     return _change(server, [b"ACL", b"DELUSER", *args[2:]])
@@ -187,9 +187,9 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return text.encode()
 
 
-@command("ACL|LOG", arity=-2, flags=_FLAGS)
+@command("ACL|LOG", arity=-2, flags=_FLAGS, differs=True)
 def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return what this node has refused because of the rules, or forget it."""
+    """List the denials of this node, except those inside a script, RAFT.IF or RAFT.ONCE."""
     if len(args) > 3:
         raise wrong_subcommand("ACL", args[1])
     entries = server.accounts.log
@@ -200,9 +200,9 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return [_entry(entry, server.now_ms) for entry in list(entries)[:count]]
 
 
-@command("ACL|SAVE", arity=2, flags=_FLAGS)
+@command("ACL|SAVE", arity=2, flags=_FLAGS, differs=True)
 def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Write all users to the ACL file of this node."""
+    """Write the users to `client.acl_file` of this node. The cluster keeps them without it."""
     path = _file(server)
     everybody = server.accounts.all()
     for user in everybody:
@@ -225,9 +225,9 @@ def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return OK
 
 
-@command("ACL|LOAD", arity=2, flags=_FLAGS)
+@command("ACL|LOAD", arity=2, flags=_FLAGS, differs=True)
 def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
-    """Replace the users of the cluster by those in the ACL file of this node."""
+    """Replace the users of all nodes by those in `client.acl_file` of this node."""
     path = _file(server)
     try:
         lines = path.read_bytes().splitlines()

@@ -115,9 +115,9 @@ def setinfo(_server: ServerView, client: ClientView, args: Args) -> Reply:
     return OK
 
 
-@command("CLIENT|PAUSE", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|PAUSE", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def pause(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Let the commands of this node's clients wait for some time: all of them, or those that write."""
+    """Pause the clients of this node only. Keys still expire."""
     if len(args) > 4:
         raise wrong_subcommand("CLIENT", args[1])
     mode = args[3].lower() if len(args) == 4 else b"all"
@@ -134,16 +134,16 @@ def unpause(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return OK
 
 
-@command("CLIENT|NO-EVICT", arity=3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|NO-EVICT", arity=3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def no_evict(_server: ServerView, client: ClientView, args: Args) -> Reply:
-    """Set a flag that only CLIENT LIST shows, because this server never evicts clients."""
+    """Set a flag that only CLIENT LIST shows. Output buffer limits still apply."""
     client.no_evict = _one_of(args[2], b"on", b"off") == b"on"
     return OK
 
 
-@command("CLIENT|NO-TOUCH", arity=3, flags=ALLOW_BUSY | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|NO-TOUCH", arity=3, flags=ALLOW_BUSY | NO_SCRIPT | LOADING | STALE, differs=True)
 def no_touch(_server: ServerView, client: ClientView, args: Args) -> Reply:
-    """Set a flag that only CLIENT LIST shows, because keys have no access times here."""
+    """Set a flag that only CLIENT LIST shows, because keys have no access time."""
     client.no_touch = _one_of(args[2], b"on", b"off") == b"on"
     return OK
 
@@ -220,9 +220,9 @@ def info(server: ServerView, client: ClientView, _args: Args) -> Reply:
     return Verbatim("txt", _line(server, client, "client|info"))
 
 
-@command("CLIENT|LIST", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|LIST", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-    """Return one line for each connection."""
+    """List the connections of all nodes. None has the type MASTER or REPLICA."""
     own = [
         _line(server, each, "client|list" if each is client else _command_name(server, each))
         for each in _listed(server, args)
@@ -236,9 +236,9 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     return server.ask_others(args, finish)
 
 
-@command("CLIENT|KILL", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|KILL", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-    """Close the connection with an address, or all connections that pass the filters."""
+    """Close connections on all nodes. The filter `MAXAGE seconds` of Redis 7.4 works too."""
     filters = _kill_filters(server, client, args)
     killed = _kill_all(server, client, filters)
 
@@ -253,9 +253,9 @@ def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     return finish([]) if killed and names_one else server.ask_others(args, finish)
 
 
-@command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-    """End the wait of another connection, as if its time were over, or with an error."""
+    """Unblock a blocked client of any node."""
     if len(args) > 4:
         raise wrong_subcommand("CLIENT", args[1])
     return 1 if _unblock(server, args) else server.ask_others(args, _sum)

@@ -71,10 +71,10 @@ def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply
     return ask
 
 
-@command("CLUSTER|SLOTS", arity=2, flags=STALE)
+@command("CLUSTER|SLOTS", arity=2, flags=STALE, differs=True)
 @with_certain_leader
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the slots with their nodes, the leader first. Leave out dead nodes, as Redis does."""
+    """Return one range of all slots, with the leader as its master and the other nodes as replicas."""
     status = server.raft_status()
     nodes = [
         [host, int(port), node_name(status.cluster_id, member.id), []]
@@ -85,25 +85,25 @@ def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return [[0, SLOTS - 1, *nodes]]
 
 
-@command("CLUSTER|SHARDS", arity=2, flags=STALE)
+@command("CLUSTER|SHARDS", arity=2, flags=STALE, differs=True)
 @with_certain_leader
 def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the slots and all nodes."""
+    """Return one shard of all slots, with the leader as its master and the other nodes as replicas."""
     status = server.raft_status()
     return [{b"slots": [0, SLOTS - 1], b"nodes": [_node(status, member) for member in _leader_first(status)]}]
 
 
-@command("CLUSTER|NODES", arity=2, flags=STALE)
+@command("CLUSTER|NODES", arity=2, flags=STALE, differs=True)
 def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return a line for each node."""
+    """List the members. The leader is the master of all slots, and the epoch is the Raft term."""
     status = server.raft_status()
     return Verbatim("txt", b"".join([_line(status, member) for member in _leader_first(status)]))
 
 
-@command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE)
-@command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE)
+@command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE, differs=True)
+@command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE, differs=True)
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return a line for each replica of a node."""
+    """List the other members, given the id of the leader."""
     status = server.raft_status()
     names = {node_name(status.cluster_id, member.id): member for member in status.members}
     if args[2] not in names:
@@ -113,9 +113,9 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return [_line(status, member).rstrip() for member in _leader_first(status)[1:]]
 
 
-@command("CLUSTER|INFO", arity=2, flags=STALE)
+@command("CLUSTER|INFO", arity=2, flags=STALE, differs=True)
 def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the state of the cluster."""
+    """Return `cluster_state:ok` while this node knows a leader. The epoch is the Raft term."""
     status = server.raft_status()
     usable = SLOTS if status.leader_addr else 0
     fields = {
@@ -135,16 +135,16 @@ def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return Verbatim("txt", "".join([f"{name}:{value}\r\n" for name, value in fields.items()]).encode())
 
 
-@command("CLUSTER|MYID", arity=2, flags=STALE)
+@command("CLUSTER|MYID", arity=2, flags=STALE, differs=True)
 def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the name of this node."""
+    """Return 40 hex digits that are derived from the cluster id and the node id."""
     status = server.raft_status()
     return node_name(status.cluster_id, status.node_id)
 
 
-@command("CLUSTER|LINKS", arity=2, flags=STALE)
+@command("CLUSTER|LINKS", arity=2, flags=STALE, differs=True)
 def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the links to the other nodes."""
+    """List the connected members. Times and buffer sizes are 0."""
     status = server.raft_status()
     return [
         {

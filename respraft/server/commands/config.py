@@ -244,9 +244,9 @@ def get(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     return Ask(lambda _replies: _values(server, wanted))
 
 
-@command("CONFIG|SET", arity=-4, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CONFIG|SET", arity=-4, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
-    """Change settings, all or none."""
+    """Change settings, all or none. Some apply to all nodes, and many accept only their fixed value."""
     if len(args) % 2:
         raise syntax_error()
     changes = dict(zip(_checked(_names(server), args[2::2]), args[3::2], strict=True))
@@ -279,9 +279,9 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     return Ask(finish, writes=writes)
 
 
-@command("CONFIG|REWRITE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CONFIG|REWRITE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Write the settings that belong to this node into its configuration file."""
+    """Write the settings of this node into its TOML file."""
     config = _present_config(server)
     if config.file is None:
         raise ReplyError("ERR", "The server is running without a config file")

@@ -49,9 +49,9 @@ def auth(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     return OK
 
 
-@command("HELLO", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY)
+@command("HELLO", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, differs=True)
 def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
-    """Choose the protocol, and set password and name. If one argument is wrong, nothing changes."""
+    """Choose the protocol, log in and set the name. Every node replies as a standalone master."""
     protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
     name = client.name
     user, authenticated = client.user, client.authenticated
@@ -103,23 +103,26 @@ def quit_(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
     return OK
 
 
-@command("READONLY", arity=1, flags=LOADING | STALE | FAST)
+@command("READONLY", arity=1, flags=LOADING | STALE | FAST, differs=True)
 def readonly(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
-    """Allow stale reads on this connection, unless this node leads or has led while it was open."""
+    """Allow stale reads on this connection, up to `client.max_stale_ms` old.
+
+    It has no effect on a leader, nor on a connection that was open while its node led.
+    """
     client.stale_reads = True
     return OK
 
 
-@command("READWRITE", arity=1, flags=LOADING | STALE | FAST)
+@command("READWRITE", arity=1, flags=LOADING | STALE | FAST, differs=True)
 def readwrite(_server: ServerView, client: ClientView, _args: list[bytes]) -> Reply:
-    """Forbid stale reads on this connection. This is the default."""
+    """Make the reads of this connection linearizable, which is the default."""
     client.stale_reads = False
     return OK
 
 
-@command("ASKING", arity=1, flags=FAST)
+@command("ASKING", arity=1, flags=FAST, differs=True)
 def asking(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
-    """Do nothing. Clients of Redis Cluster send this after a redirection, and each node has all keys."""
+    """Do nothing, because no node redirects a client."""
     return OK
 
 
@@ -176,8 +179,8 @@ def _hello_protocol(text: bytes) -> int:
 # MONITOR (`server/stats/monitor.py`).
 
 
-@command("MONITOR", arity=1, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("MONITOR", arity=1, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
-    """Show all commands of this node's clients to the connection."""
+    """Stream the commands of this node's clients. Those that a script calls follow its pipeline."""
     server.monitors.add(client)
     return OK

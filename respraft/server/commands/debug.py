@@ -16,9 +16,9 @@ _HELP: Final = (
 )
 
 
-@command("DEBUG", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("DEBUG", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
 def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return the error that the client asks for."""
+    """Reply to `DEBUG ERROR text` with that error. Refuse all other subcommands but HELP."""
     subcommand = args[1].upper()
     if subcommand == b"HELP":
         return help_reply("DEBUG", _HELP)
@@ -43,9 +43,9 @@ _PICTURE: Final = """\
 """
 
 
-@command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL)
+@command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL, differs=True)
 def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Show a leader among its followers, and the versions."""
+    """Show one fixed picture and the version."""
     text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {REDIS_VERSION}\n"
     return Verbatim("txt", text.encode())
 
@@ -56,7 +56,7 @@ def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 _MODULE_HELP: Final = ("LIST", "    Return a list of loaded modules.")
 
 
-@command("MODULE|LIST", arity=2, flags=ADMIN | NO_SCRIPT)
+@command("MODULE|LIST", arity=2, flags=ADMIN | NO_SCRIPT, differs=True)
 def list_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return an empty list."""
     return []

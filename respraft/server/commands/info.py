@@ -33,9 +33,9 @@ _DETAILS: Final = ("Commandstats", "Latencystats")
 _UNIT: Final = 1024
 
 
-@command("INFO", arity=-1, flags=LOADING | STALE)
+@command("INFO", arity=-1, flags=LOADING | STALE, differs=True)
 def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
-    """Return some sections, or all, in a fixed order. Unknown sections are ignored."""
+    """Describe this node, which always has the role `master`. The section `raft` has its Raft state."""
     wanted = {word.lower() for word in args[1:]}
     everything = not wanted or not wanted.isdisjoint(_ALL)
     details = not wanted.isdisjoint((b"all", b"everything"))

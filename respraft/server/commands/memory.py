@@ -46,9 +46,9 @@ def doctor(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return Verbatim("txt", text.encode())
 
 
-@command("MEMORY|MALLOC-STATS", arity=2)
+@command("MEMORY|MALLOC-STATS", arity=2, differs=True)
 def malloc_stats(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Say that there are no figures, as Redis does with this allocator."""
+    """Reply that there are no allocator statistics."""
     return b"Stats not supported for the current allocator"
 
 
@@ -59,9 +59,9 @@ def purge(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return OK
 
 
-@command("MEMORY|STATS", arity=2)
+@command("MEMORY|STATS", arity=2, differs=True)
 def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return those figures of Redis that have a meaning here, and zeros that tools need."""
+    """Describe the memory of the process. The data is on disk, so `dataset.bytes` is 0."""
     resident, peak = resident_bytes(), peak_bytes()
     return {
         b"peak.allocated": peak,

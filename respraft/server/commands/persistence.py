@@ -23,37 +23,39 @@ from respraft.server.commands.views import NO_REPLY, ClientView, NoReply, Server
 from respraft.server.runtime.deferred import Deferred
 
 
-@command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI)
+@command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
 def save(server: ServerView, _client: ClientView, _args: Args) -> Deferred:
-    """Write the state to disk. The reply comes when that is done."""
+    """Flush this node's state to disk and compact its log. For an RDB file, use `respraft export`."""
     return server.snapshot_now()
 
 
-@command("BGSAVE", arity=-1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING)
+@command("BGSAVE", arity=-1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
 def bgsave(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Begin to write the state to disk."""
+    """Start SAVE, and reply at once."""
     if len(args) > 1 and (len(args) > 2 or args[1].lower() != b"schedule"):
         raise syntax_error()
     server.snapshot_now()
     return SimpleString("Background saving started")
 
 
-@command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING)
+@command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
 def bgrewriteaof(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Begin to shorten the log."""
+    """Start SAVE, and reply at once. The Raft log takes the place of the append-only file."""
     server.snapshot_now()
     return SimpleString("Background append only file rewriting started")
 
 
-@command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST)
+@command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST, differs=True)
 def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return when the state was last written to disk, in Unix seconds."""
+    """Return when this node last flushed its state to disk, or started."""
     return server.last_save_s
 
 
-@command("SHUTDOWN", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY)
+@command(
+    "SHUTDOWN", arity=-1, flags=ADMIN | NO_SCRIPT | LOADING | STALE | NO_MULTI | ALLOW_BUSY, differs=True
+)
 def shutdown(server: ServerView, _client: ClientView, args: Args) -> Reply | NoReply:
-    """Stop this node as SIGTERM does. The connection is closed without a reply."""
+    """Stop this node as SIGTERM does. ABORT fails, and the other options are ignored."""
     options = {word.lower() for word in args[1:]}
     if not options <= {b"save", b"nosave", b"now", b"force", b"abort"} or {b"save", b"nosave"} <= options:
         raise syntax_error()

@@ -80,33 +80,33 @@ def sunsubscribe(server: ServerView, client: ClientView, args: Args) -> Reply | 
     return _unsubscribe(server, client, args, server.subscriptions.shard_channels)
 
 
-@command("PUBSUB|CHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE)
+@command("PUBSUB|CHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE, differs=True)
 def channels(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
-    """Return the channels that have subscribers."""
+    """List the channels that have subscribers on any node."""
     return _matching(server, client, server.subscriptions.channels, args)
 
 
-@command("PUBSUB|SHARDCHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE)
+@command("PUBSUB|SHARDCHANNELS", arity=-2, flags=PUBSUB | LOADING | STALE, differs=True)
 def shardchannels(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
-    """Return the shard channels that have subscribers."""
+    """List the shard channels that have subscribers on any node."""
     return _matching(server, client, server.subscriptions.shard_channels, args)
 
 
-@command("PUBSUB|NUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE)
+@command("PUBSUB|NUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE, differs=True)
 def numsub(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return how many subscribers channels have."""
+    """Count the subscribers of channels on all nodes."""
     return _counts(server, server.subscriptions.channels, args[2:])
 
 
-@command("PUBSUB|SHARDNUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE)
+@command("PUBSUB|SHARDNUMSUB", arity=-2, flags=PUBSUB | LOADING | STALE, differs=True)
 def shardnumsub(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return how many subscribers shard channels have."""
+    """Count the subscribers of shard channels on all nodes."""
     return _counts(server, server.subscriptions.shard_channels, args[2:])
 
 
-@command("PUBSUB|NUMPAT", arity=2, flags=PUBSUB | LOADING | STALE)
+@command("PUBSUB|NUMPAT", arity=2, flags=PUBSUB | LOADING | STALE, differs=True)
 def numpat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return how many different patterns have subscribers."""
+    """Count the distinct patterns that have subscribers on any node."""
     return len(list(server.subscriptions.names_of_all(server.subscriptions.patterns)))
 
 

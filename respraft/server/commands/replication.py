@@ -25,16 +25,16 @@ from respraft.server.runtime.deferred import Deferred
 _REPLICAOF_FLAGS = ADMIN | NO_SCRIPT | STALE | NO_ASYNC_LOADING
 
 
-@command("ROLE", arity=1, flags=NO_SCRIPT | LOADING | STALE | FAST)
+@command("ROLE", arity=1, flags=NO_SCRIPT | LOADING | STALE | FAST, differs=True)
 def role(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return that this node is a master, its last applied log entry, and no replicas."""
+    """Return `master` on every node, with the applied index and no replicas."""
     return [b"master", server.raft_status().applied_index, []]
 
 
-@command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS)
-@command("SLAVEOF", arity=3, flags=_REPLICAOF_FLAGS)
+@command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
+@command("SLAVEOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
 def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Accept NO ONE, which changes nothing, and refuse everything else."""
+    """Accept only NO ONE, which does nothing. RAFT.CLUSTER JOIN adds a node to a cluster."""
     if [word.lower() for word in args[1:]] == [b"no", b"one"]:
         return OK
     raise ReplyError(
@@ -42,16 +42,16 @@ def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
     )
 
 
-@command("WAIT", arity=3, flags=NO_SCRIPT)
+@command("WAIT", arity=3, flags=NO_SCRIPT, differs=True)
 def wait(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
-    """Wait until so many other nodes have the client's writes. Return how many have them."""
+    """Wait until other nodes have this client's writes, and return how many do. A quorum always has them."""
     count = parse_int64(args[1])
     return server.wait_for_copies(client, count, parse_timeout(args[2]), lambda copies: copies)
 
 
-@command("WAITAOF", arity=4, flags=BLOCKING)
+@command("WAITAOF", arity=4, flags=BLOCKING, differs=True)
 def waitaof(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
-    """Do the same as WAIT, and say that this node has the writes on disk."""
+    """Wait as WAIT does. The local count is always 1."""
     parse_int64_within(args[1], 0, 1)
     try:
         count = parse_int64_within(args[2], 0, INT64_MAX)

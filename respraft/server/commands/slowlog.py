@@ -44,9 +44,9 @@ _LATENCY_HELP: Final = (
 )
 
 
-@command("SLOWLOG|GET", arity=-2, flags=_FLAGS)
+@command("SLOWLOG|GET", arity=-2, flags=_FLAGS, differs=True)
 def slowlog_get(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return the last slow commands. Only the node of a client knows its address and name."""
+    """Return the slow commands of this node, including writes from clients of other nodes."""
     if len(args) > 3:
         raise wrong_subcommand("SLOWLOG", args[1])
     entries = list(server.slow_log.commands)
@@ -81,9 +81,9 @@ def slowlog_help(_server: ServerView, _client: ClientView, _args: Args) -> Reply
     return help_reply("SLOWLOG", _SLOWLOG_HELP)
 
 
-@command("LATENCY|LATEST", arity=2, flags=_FLAGS | NO_SCRIPT)
+@command("LATENCY|LATEST", arity=2, flags=_FLAGS | NO_SCRIPT, differs=True)
 def latest(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return the last spike of each kind, and the highest one."""
+    """Return the latest latency spike of this node. The only event is `command`."""
     return [
         [event.encode(), *samples[-1], max(took_ms for _, took_ms in samples)]
         for event, samples in server.slow_log.events.items()

@@ -6,7 +6,7 @@ They are not in COMMAND, so programs can find out that they are missing.
 from typing import Final
 
 _COPY: Final = (
-    "respraft does not send its data to Redis servers. Copy keys with SCAN, DUMP and RESTORE. To add a node "
+    "respraft does not send its data to Redis servers. `respraft export` writes an RDB file. To add a node "
     "to the cluster, send it RAFT.CLUSTER JOIN"
 )
 _SLOTS: Final = (
@@ -37,7 +37,10 @@ REFUSED: Final = {
     b"CLUSTER|SET-CONFIG-EPOCH": _SLOTS,
     b"CLUSTER|SETSLOT": _SLOTS,
     b"FAILOVER": "every node takes writes, so no client needs it. RAFT.TRANSFER_LEADER changes the leader",
-    b"MIGRATE": "respraft does not connect to Redis servers. Copy keys with DUMP and RESTORE",
+    b"MIGRATE": (
+        "respraft does not connect to Redis servers. `respraft export` writes all keys to an RDB file, and "
+        "DUMP and RESTORE copy a single one"
+    ),
     b"MODULE|LOAD": _MODULES,
     b"MODULE|LOADEX": _MODULES,
     b"MODULE|UNLOAD": _MODULES,
