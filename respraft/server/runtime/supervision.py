@@ -89,7 +89,7 @@ def _start(record: int, limit_s: int) -> "subprocess.Popen[bytes]":
     """Start the watchdog with this copy of respraft, and without site-packages: it needs only 10 MB then."""
     return subprocess.Popen(
         [sys.executable, "-S", "-P", "-m", watchdog.__name__, f"/proc/self/fd/{record}", str(limit_s)],
-        env={**os.environ, "PYTHONPATH": str(Path(watchdog.__file__).absolute().parents[1])},
+        env={**os.environ, "PYTHONPATH": str(Path(watchdog.__file__).absolute().parents[2])},
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         pass_fds=[record],
