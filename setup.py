@@ -23,6 +23,7 @@ MODULES: Final = (
     "respraft/commands/lists_compiled.py",
     "respraft/commands/stream_ids.py",
     "respraft/commands/strings_compiled.py",
+    "respraft/compat.py",
     "respraft/engine/acl_users.py",
     "respraft/engine/batch.py",
     "respraft/engine/blocking.py",

@@ -44,9 +44,6 @@ from respraft.keyspace.record import (
 from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
 
-FIRST_RELEASE: Final = 0
-"""The feature level at which the replica applies these entries."""
-
 _ENTRY_BYTES_MAX: Final = 256 << 20
 """Bytes of records that the commands of an entry may look at, and may write to one database."""
 

@@ -11,7 +11,6 @@ from fractions import Fraction
 from typing import Final, NamedTuple
 
 from respraft.commands.sorted_sets import store, zadd
-from respraft.engine.budget import REPLIES_LEVEL
 from respraft.engine.context import Context
 from respraft.engine.costs import AREA_ELEMENTS, spend_more
 from respraft.engine.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
@@ -520,7 +519,7 @@ def _parse(
 
 def _may_follow(ctx: Context, earlier: bytes, option: bytes) -> bool:
     """Tell whether an option goes together with the earlier one of its kind."""
-    return not earlier or (option == earlier and ctx.level >= REPLIES_LEVEL)
+    return not earlier or (option == earlier and ctx.compat.redis_edge_replies)
 
 
 def _check(search: Search, shown: str, *, from_somewhere: bool, shaped: bool) -> None:

@@ -8,7 +8,7 @@ This module has that command, and the texts and checks that both parts share.
 import re
 from typing import Final, NamedTuple
 
-from respraft.engine.acl import STORED_LEVEL, changed, load_user, stored_form, unreadable_error
+from respraft.engine.acl import changed, load_user, stored_form, unreadable_error
 from respraft.engine.context import Context
 from respraft.engine.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.disk_full import LASTS_MS
@@ -128,11 +128,11 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
     stored = texts.get(name)
     if stored is None and len(texts) >= USERS_MAX:
         raise ReplyError("ERR", f"there are {USERS_MAX} users already. ACL DELUSER removes some")
-    user = load_user(name, base if stored is None else stored, level=ctx.level)
+    user = load_user(name, base if stored is None else stored, compat=ctx.compat)
     if user.stops_older_nodes:
         raise unreadable_error(name)
     user = changed(user, rules, known_only=False)
-    texts.put(name, stored_form(user) if ctx.level >= STORED_LEVEL else user.text(), ctx.revision)
+    texts.put(name, stored_form(user) if ctx.compat.acl_normal_form else user.text(), ctx.revision)
     ctx.notify(USERS_CHANGED, "setuser", name)
     return OK
 
@@ -153,8 +153,8 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
     """Replace all users: ACL LOAD [name rules ...]."""
     texts = ctx.scripting.users
     users = list(zip(args[2::2], args[3::2], strict=True))
-    for name, rules in users if ctx.level >= STORED_LEVEL else ():
-        if load_user(name, rules, level=ctx.level).unreadable:
+    for name, rules in users if ctx.compat.acl_normal_form else ():
+        if load_user(name, rules, compat=ctx.compat).unreadable:
             raise ReplyError(
                 "ERR", f"the rules of user '{quoted(name)}' cannot be loaded. Nothing was changed"
             )

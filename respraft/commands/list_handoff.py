@@ -11,7 +11,7 @@ for itself how it runs an entry.
 from typing import Final
 
 from respraft.commands.lists import blpop, brpop, lpush, rpush
-from respraft.engine.budget import BYTES_LEVEL, ENTRY_BYTES_MAX, WORK_LEVEL
+from respraft.engine.budget import ENTRY_BYTES_MAX
 from respraft.engine.context import Context
 from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import PASSED_ON
@@ -57,7 +57,7 @@ def pass_on(
     record_bytes = VALUE_AT + _LIST_BYTES + len(element)
     written_bytes = keyspace.written_bytes + record_bytes
     push_work, pop_work = 0, len(pop_args) + 1
-    if ctx.level >= WORK_LEVEL:
+    if ctx.compat.charges_weights:
         push_work, pop_work = push.work_of(args), pop_work + pop.work_of(pop_args)
     if (
         ctx.effects.wanted & PASSED_ON
@@ -71,6 +71,6 @@ def pass_on(
     keyspace.written_bytes = written_bytes
     ctx.entry_work_left -= push_work + pop_work
     ctx.entry_bytes_left -= record_bytes
-    if ctx.level >= BYTES_LEVEL:
+    if ctx.compat.charges_rows:
         ctx.entry_bytes_left -= len(key) + len(element) + len(element) // TOUCHED_PER_HELD  # The pop.
     return [1, [key, element]]

@@ -10,7 +10,6 @@ from respraft.engine.arguments import (
     slice_of,
 )
 from respraft.engine.blocking import parse_timeout, waits_for
-from respraft.engine.budget import BYTES_LEVEL
 from respraft.engine.context import Context
 from respraft.engine.definition import (
     ALL_BUT_LAST,
@@ -198,7 +197,7 @@ def ltrim(ctx: Context, args: list[bytes]) -> SimpleString:
         start, stop = slice_of(start, stop, len(changed))
         kept = stop - start
         ctx.spend(min(kept, len(changed) - kept))
-        changed.trim(start, stop, in_place=ctx.level >= BYTES_LEVEL)
+        changed.trim(start, stop, in_place=ctx.compat.trims_lists_in_place)
         ctx.save(args[1], changed, LIST_EVENT, "ltrim")
     return OK
 

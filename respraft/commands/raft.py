@@ -16,7 +16,6 @@ from typing import Final
 import msgspec
 
 from respraft.engine.arguments import parse_from
-from respraft.engine.budget import REVISIONS_LEVEL
 from respraft.engine.context import Context, ExpiryAhead
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
@@ -110,7 +109,7 @@ def revision_of(ctx: Context, key: bytes) -> int:
 def has_revision(ctx: Context, key: bytes, expected: int) -> bool:
     """Tell whether a watched key has not changed. `expected` is `Watched.revision`."""
     found = revision_of(ctx, key)
-    if expected >= 0 or ctx.level < REVISIONS_LEVEL:
+    if expected >= 0 or not ctx.compat.exact_revisions:
         return _holds(ctx, key, expected, found)
     since, data = -expected, ctx.data
     expired = data.get(key)
@@ -129,7 +128,7 @@ def _holds(ctx: Context, key: bytes, expected: int, found: int) -> bool:
 def _has_expired_fields(ctx: Context, key: bytes) -> bool:
     """Tell whether a key is a hash with expired fields that are not removed yet."""
     stored = ctx.data.get(key)
-    if stored is None or ctx.level < REVISIONS_LEVEL:
+    if stored is None or not ctx.compat.exact_revisions:
         return False
     expire_at = parts_expiry_of(stored)
     if ctx.log_time_ms < expire_at <= ctx.now_ms:

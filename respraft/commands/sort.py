@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from respraft.engine.budget import REPLIES_LEVEL
 from respraft.engine.context import Context
 from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
@@ -98,7 +97,7 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
     if record.type not in (LIST, SET, SORTED_SET):
         raise wrong_type()
     as_it_lies = options.as_it_lies
-    in_script = ctx.scripting.running and ctx.level >= REPLIES_LEVEL
+    in_script = ctx.scripting.running and ctx.compat.redis_edge_replies
     if as_it_lies and record.type == SET and (in_script or options.target is not None):
         # A set has no order, and what is stored must not depend on chance.
         as_it_lies, options.by, options.alphabetical = False, None, True

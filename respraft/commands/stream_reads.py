@@ -224,7 +224,7 @@ def _open_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group]:
 
 def _parse_read_id(ctx: Context, stream: Stream | None, text: bytes) -> bytes:
     """Return the id behind which XREAD begins."""
-    # Release 0.1.0 does not know `+`, and in a log entry all nodes must do the same.
+    # Log entries refuse `+` at every feature level.
     last = text == b"+" and not ctx.revision
     if text != b"$" and not last:
         return parse_id(text)

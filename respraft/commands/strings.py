@@ -16,7 +16,6 @@ from respraft.commands.strings_compiled import (
     set_many,
     setex_many,
 )
-from respraft.engine.budget import REVISIONS_LEVEL
 from respraft.engine.context import Context
 from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS
 from respraft.engine.definition import (
@@ -200,7 +199,7 @@ def append(ctx: Context, args: Args) -> int:
         record = ctx.find(key)
         if record is None:
             ctx.set_string(key, b"")
-        elif ctx.level >= REVISIONS_LEVEL:
+        elif ctx.compat.exact_revisions:
             ctx.set_expiry(key, record.expire_at)  # For a new revision: WATCH sees a change, as in Redis.
     ctx.notify(STRING_EVENT, "append", key)
     return length

@@ -6,7 +6,7 @@ allowed if one selector allows it with all of its keys and channels.
 A user is stored as text: the rules in their normal form, as ACL LIST shows them. Later releases may have more
 commands. They are then a part of the categories, and of `+@all`.
 
-`stored_form` refuses rules that would not be read back as they are. Releases up to 0.2.0 stored such rules.
+`stored_form` refuses rules that would not be read back as they are. Old data may have such rules.
 `load_user` keeps the passwords of such a user, and those of its rights that are certain.
 """
 
@@ -19,6 +19,7 @@ from hashlib import sha256
 from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
+from respraft.compat import CURRENT, Compat
 from respraft.engine.definition import INTERNAL, NO_AUTH, Args, Definition, defined
 from respraft.engine.documentation import categories, published
 from respraft.engine.glob import PatternMatcher
@@ -49,14 +50,6 @@ CATEGORIES: Final = (
     "scripting",
 )
 """In the order of ACL CAT."""
-
-RULES_LEVEL: Final = 2
-"""The feature level from which a rule about a category changes earlier rules about single commands, and from
-which all reads of a transaction are checked."""
-
-STORED_LEVEL: Final = 3
-"""The feature level from which only rules in their normal form are stored and loaded. From it on, a first
-argument may have any byte, and the normal form knows that RAFT commands have two spellings."""
 
 USER_BYTES_MAX: Final = 64 << 10
 """Length of the rules of a user. Every node keeps all of them in memory."""
@@ -126,9 +119,9 @@ class _Pattern(NamedTuple):
 class Selector:
     """Commands, keys and channels that belong together."""
 
-    def __init__(self, level: int) -> None:
-        """Allow nothing. `level`: see `User`."""
-        self._level = level
+    def __init__(self, compat: Compat) -> None:
+        """Allow nothing."""
+        self._compat = compat
         self.all_keys = False
         self.all_channels = False
         self._patterns: list[_Pattern] = []
@@ -215,13 +208,15 @@ class Selector:
     def _key_rules(self) -> list[bytes]:
         rules = [_pattern_text(each) for each in self._patterns]
         # `%RW~*` becomes `~*`, and no pattern may follow that.
-        return [b"~*"] if self.all_keys or (b"~*" in rules and self._level >= STORED_LEVEL) else rules
+        return [b"~*"] if self.all_keys or (b"~*" in rules and self._compat.acl_normal_form) else rules
 
     def _channel_rules(self) -> list[bytes]:
         return [b"&*"] if self.all_channels else [b"&" + each for each in self._channels]
 
     def _command_rules(self) -> list[bytes]:
-        return [rule.encode("latin-1" if self._level >= STORED_LEVEL else "utf-8") for rule in self._commands]
+        return [
+            rule.encode("latin-1" if self._compat.acl_normal_form else "utf-8") for rule in self._commands
+        ]
 
     def _add_pattern(self, rule: bytes) -> None:
         if self.all_keys:
@@ -264,9 +259,9 @@ class Selector:
         ]
         command = name.partition("|")[0]
         before = self._commands
-        if command.startswith(_RAFT) and self._level >= STORED_LEVEL:  # Rules about other spellings count.
+        if command.startswith(_RAFT) and self._compat.acl_normal_form:  # Rules about other spellings count.
             before = [each for each in before if each[1:].startswith((_RAFT, "@"))]
-        elif name[0] != "@" or self._level < RULES_LEVEL:
+        elif name[0] != "@" or not self._compat.acl_category_overrides:
             before = [each for each in before if each[1:] == command or each[1] == "@"]
         if before[-1] not in (f"{rule[0]}{_ALL}", f"{rule[0]}{command}"):  # Otherwise it changes nothing.
             self._commands.append(rule)
@@ -278,13 +273,13 @@ class Selector:
             allowed = bool(definition.flags & NO_AUTH) or self._rules_for(definition)[-1][0] == "+"
             self._allowed[definition.name] = allowed
         place = 2 if definition.name.startswith(b"RAFT|") else 1
-        if allowed or len(args) <= place or (self._level < STORED_LEVEL and not args[place].isascii()):
+        if allowed or len(args) <= place or (not self._compat.acl_normal_form and not args[place].isascii()):
             return allowed
         first = args[place].lower().decode("latin-1")
         rules = [rule for name in _spellings(definition) if (rule := f"+{name}|{first}") in self._commands]
         if not rules:
             return False
-        return self._level < RULES_LEVEL or self._rules_for(definition, *rules)[-1] in rules
+        return not self._compat.acl_category_overrides or self._rules_for(definition, *rules)[-1] in rules
 
     def _rules_for(self, definition: Definition, *others: str) -> list[str]:
         """Return the rules about a command, and those of `others` that are there. The last one counts."""
@@ -297,16 +292,15 @@ class Selector:
 class User:
     """A user with all rules. It does not change."""
 
-    def __init__(self, name: bytes, *, level: int = STORED_LEVEL) -> None:
+    def __init__(self, name: bytes, *, compat: Compat = CURRENT) -> None:
         """Begin with a user that may do nothing.
 
         Args:
             name: Of the user.
-            level: The feature level of the cluster. All nodes must store and allow the same, whatever their
-                release is.
+            compat: The switches of the cluster, by which all nodes store and allow the same.
         """
         self.name: Final = name
-        self.level: Final = level
+        self.compat: Final = compat
         self.unreadable = False
         """The stored rules cannot be loaded. The user has those that are certain."""
         self.doubtful: list[Selector] = []
@@ -327,7 +321,7 @@ class User:
 
     def new_selector(self) -> Selector:
         """Return a selector that allows nothing."""
-        return Selector(self.level)
+        return Selector(self.compat)
 
     @property
     def may_do_all(self) -> bool:
@@ -340,7 +334,7 @@ class User:
     @property
     def stops_older_nodes(self) -> bool:
         """Whether the cluster may have nodes that fail when a log entry names this user."""
-        return self.unreadable and self.level < STORED_LEVEL
+        return self.unreadable and not self.compat.acl_normal_form
 
     def has_password(self, password: bytes) -> bool:
         """Tell whether a password is right. The time does not tell how much of it is."""
@@ -404,13 +398,13 @@ def changed(user: User, rules: Sequence[bytes], *, known_only: bool) -> User:
         ReplyError: A rule is wrong.
     """
     try:
-        copy = _parsed(user.name, user.text(), user.level)
+        copy = _parsed(user.name, user.text(), user.compat)
     except ValueError:
         raise unreadable_error(user.name) from None
     for rule in _joined(rules):
         try:
             if known_only:
-                _check_names(rule, user.level)
+                _check_names(rule, user.compat)
             _change(copy, rule)
         except ValueError as error:
             shown = quoted(rule) if rule[:1] not in (b">", b"<") else "(a password)"
@@ -428,7 +422,7 @@ def stored_form(user: User) -> bytes:
     """
     text = user.text()
     has_same_rules = is_normal(text) and list(_split(text)) == user.rules()
-    if has_same_rules and not load_user(user.name, text, level=user.level).unreadable:
+    if has_same_rules and not load_user(user.name, text, compat=user.compat).unreadable:
         return text
     raise ReplyError(
         "ERR",
@@ -437,12 +431,12 @@ def stored_form(user: User) -> bytes:
     )
 
 
-def load_user(name: bytes, text: bytes, *, level: int) -> User:
+def load_user(name: bytes, text: bytes, *, compat: Compat) -> User:
     """Return the user that `User.text` has described, or one that is `unreadable`."""
-    if level < STORED_LEVEL or is_normal(text):
+    if not compat.acl_normal_form or is_normal(text):
         with suppress(ValueError, ReplyError):
-            return _parsed(name, text, level)
-    return _salvaged(name, text, level)
+            return _parsed(name, text, compat)
+    return _salvaged(name, text, compat)
 
 
 def unreadable_error(name: bytes) -> ReplyError:
@@ -491,14 +485,14 @@ def _spellings(definition: Definition) -> tuple[str, ...]:
     return (name,)
 
 
-def _parsed(name: bytes, text: bytes, level: int) -> User:
-    user = User(name, level=level)
+def _parsed(name: bytes, text: bytes, compat: Compat) -> User:
+    user = User(name, compat=compat)
     for rule in _split(text):
         _change(user, rule)
     return user
 
 
-def _salvaged(name: bytes, text: bytes, level: int) -> User:
+def _salvaged(name: bytes, text: bytes, compat: Compat) -> User:
     """Return a user with the part of unreadable rules that is certain.
 
     Flags, passwords, keys and channels come first, and contain no spaces. But any word behind `+select|0` may
@@ -510,11 +504,11 @@ def _salvaged(name: bytes, text: bytes, level: int) -> User:
     rest = words[len(certain) :]
     in_selector = bool(rest) and rest[0][:1] == b"("
     denials = [] if in_selector else [word for word in rest if word[:1] == b"-" and _NAMED.fullmatch(word)]
-    user = User(name, level=level)
+    user = User(name, compat=compat)
     for word in (*certain, *denials):
         with suppress(ValueError, ReplyError):
             _change(user, word)
-    user.unreadable, user.doubtful = True, _commands_in(words, level)
+    user.unreadable, user.doubtful = True, _commands_in(words, compat)
     return user
 
 
@@ -523,7 +517,7 @@ def _is_certain(word: bytes) -> bool:
     return word[:1] != b"(" and not has_argument
 
 
-def _commands_in(words: list[bytes], level: int) -> list[Selector]:
+def _commands_in(words: list[bytes], compat: Compat) -> list[Selector]:
     """Return selectors with the commands that unreadable rules allow if each word is taken for a rule."""
     selectors: list[Selector] = []
     begins = True
@@ -531,7 +525,7 @@ def _commands_in(words: list[bytes], level: int) -> list[Selector]:
         begins = begins or word[:1] == b"("
         rule = word.rstrip(b")")
         if begins and rule in (b"+@all", b"-@all"):
-            selectors.append(Selector(level))
+            selectors.append(Selector(compat))
             selectors[-1].change(rule)
             begins = False
         elif selectors and _NAMED.fullmatch(rule):
@@ -583,11 +577,11 @@ def _hash(text: bytes) -> str:
     return password
 
 
-def _check_names(rule: bytes, level: int) -> None:
+def _check_names(rule: bytes, compat: Compat) -> None:
     """Raise ValueError if a rule names a command or a category that does not exist, or a wrong argument."""
     if rule[:1] == b"(":
         for part in rule[1:-1].split():
-            _check_names(part, level)
+            _check_names(part, compat)
     if rule[:1] not in (b"+", b"-"):
         return
     known = all_categories()
@@ -607,8 +601,8 @@ def _check_names(rule: bytes, level: int) -> None:
         raise ValueError(_UNKNOWN)
     if _SPACES.search(rule):
         raise ValueError("A first argument can't contain spaces or null characters")
-    if level < STORED_LEVEL and not rule.isascii():
-        raise ValueError(f"A first argument that is not ASCII needs feature level {STORED_LEVEL}")
+    if not compat.acl_normal_form and not rule.isascii():
+        raise ValueError("A first argument that is not ASCII needs feature level 3")
 
 
 def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:

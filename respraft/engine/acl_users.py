@@ -13,16 +13,8 @@ change.
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from respraft.engine.acl import (
-    COMMAND,
-    KEY,
-    RULES_LEVEL,
-    STORED_LEVEL,
-    Denial,
-    User,
-    is_normal,
-    load_user,
-)
+from respraft.compat import NEW_CLUSTER
+from respraft.engine.acl import COMMAND, KEY, Denial, User, is_normal, load_user
 from respraft.engine.context import Context
 from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.system_tables import SystemTable
@@ -44,14 +36,13 @@ class Users:
     def __init__(self, texts: SystemTable) -> None:
         """Read the rules when they are needed."""
         self._texts = texts
-        self.level = 1
-        """Feature level of the cluster."""
+        self.compat = NEW_CLUSTER
         self._changes = -1
         self._users: dict[bytes, User] = {}  # Only users that exist, because clients choose the names.
         self._names: frozenset[bytes] | None = None
         self._limited_default: User | None = None
         self._unreadable: list[bytes] = []
-        self._examined = (-1, 0)  # `changes` and the level when `_unreadable` was made.
+        self._examined = (-1, NEW_CLUSTER)  # `changes` and the switches when `_unreadable` was made.
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. The row cache keeps the name until the next log entry or read."""
@@ -60,7 +51,7 @@ class Users:
         if user is None:
             text = self._texts.get(name)
             if text is not None:
-                user = self._users[name] = load_user(name, text, level=self.level)
+                user = self._users[name] = load_user(name, text, compat=self.compat)
         return user
 
     def has(self, name: bytes) -> bool:
@@ -73,10 +64,10 @@ class Users:
     @property
     def unreadable(self) -> list[bytes]:
         """The names of the users whose stored rules cannot be loaded, sorted."""
-        changes, level = self._examined
+        changes, compat = self._examined
         if changes != self.changes:
-            self._examined = (self.changes, self.level)
-            names = self._unreadable if level >= STORED_LEVEL else self.names()  # No others can be added.
+            self._examined = (self.changes, self.compat)
+            names = self._unreadable if compat.acl_normal_form else self.names()  # No others can be added.
             self._unreadable = [name for name in names if self._is_unreadable(name)]
         return self._unreadable
 
@@ -94,7 +85,7 @@ class Users:
     @property
     def changes(self) -> int:
         """A number that grows with each change, also of what the rules mean."""
-        return self._texts.changes + self.level
+        return self._texts.changes + self.compat.level
 
     def names(self) -> list[bytes]:
         """Return the names of all users whose rules are stored, sorted."""
@@ -171,7 +162,7 @@ class Access:
             inside: It is a transaction. Nobody else checks its reads after a change of the rules.
         """
         default = self._users.limited_default
-        all_checked = inside and self._users.level >= RULES_LEVEL
+        all_checked = inside and self._users.compat.acl_checks_reads_in_multi
         # isinstance() also accepts lists if `Columns` is compiled, because lists are registered as sequences.
         if type(commands) is Columns and commands.name == AS:
             columns = self._plain_columns(commands)

@@ -155,11 +155,10 @@ def ends_of(definitions: list[Definition], commands: Sequence[Args], databases: 
     return ends
 
 
-def as_in_0_1_0(commands: Sequence[Args], lookup: Callable[[bytes], Definition | None]) -> Sequence[Args]:
-    """Return the writes of an entry as release 0.1.0 runs them: it takes the first subcommand for all others.
-
-    All nodes of a cluster must do the same. So this counts until all of them have a newer release.
-    """
+def with_first_subcommand(
+    commands: Sequence[Args], lookup: Callable[[bytes], Definition | None]
+) -> Sequence[Args]:
+    """Return the writes of an entry as they run without `Compat.batches_keep_subcommands`."""
     if not isinstance(commands, Columns):
         return commands
     definition = lookup(commands.name)

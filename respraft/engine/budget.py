@@ -15,8 +15,7 @@ holds for the rows that it keeps in memory, for those that it writes, and for it
 
 TRANSACTION_WORK_MAX: Final = 300_000
 """Elements that all commands of a transaction may touch. Client libraries send whole pipelines as
-transactions, so 100,000 HSET must fit: 0.4 s on every node. The slowest transactions take 1.2 s. Release
-0.1.0 allows WRITE_WORK_MAX, and so does a cluster with such nodes."""
+transactions, so 100,000 HSET must fit: 0.4 s on every node. The slowest transactions take 1.2 s."""
 
 ENTRY_BYTES_MAX: Final = 256 << 20
 """An entry ends when its commands have built so many bytes of records, or looked at so many. A SETRANGE of
@@ -44,20 +43,3 @@ ms."""
 
 READ_ELEMENT_BYTES: Final = 256
 """Each element that a read looks at counts for this many bytes. This bounds KEYS in each turn, too."""
-
-WORK_LEVEL: Final = 2
-"""The feature level from which `Definition.work_of` and `spend_more` count. Release 0.1.0 does not know this
-work, and all nodes of a cluster must stop the same transactions."""
-
-BYTES_LEVEL: Final = 3
-"""The feature level from which writes are charged for rows (`keyspace/budget.py`) and for their replies.
-Earlier releases do not count these bytes. Reads always do."""
-
-REPLIES_LEVEL: Final = 2
-"""The feature level from which some unusual calls get the replies of Redis. Release 0.1.0 gives others, and
-all nodes of a cluster must give the same one, because a script can store it."""
-
-REVISIONS_LEVEL: Final = 3
-"""The feature level from which SWAPDB, APPEND of nothing and the end of a hash field's TTL change the
-revision of a key at once (`commands/raft.py`), and from which deleted keys are noted
-(`keyspace/removals.py`)."""

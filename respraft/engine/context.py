@@ -14,7 +14,8 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
-from respraft.engine.budget import BYTES_LEVEL, COMMAND_BYTES_MAX, REVISIONS_LEVEL
+from respraft.compat import NEW_CLUSTER
+from respraft.engine.budget import COMMAND_BYTES_MAX
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
 from respraft.engine.key_stats import LargeCollections, Lookups
@@ -62,6 +63,7 @@ class Context:
         "bytes_left",
         "call",
         "call_any",
+        "compat",
         "data",
         "database",
         "draws",
@@ -71,7 +73,6 @@ class Context:
         "executed",
         "inside",
         "large",
-        "level",
         "log_time_ms",
         "long_reads",
         "lookups",
@@ -120,7 +121,8 @@ class Context:
 
         # For the code that runs commands.
         self.log_time_ms = 0
-        self.level, self.inside = 1, False  # Feature level; whether the command is a part of another one.
+        self.compat = NEW_CLUSTER
+        self.inside = False  # Whether the command is a part of another one.
         self.work_left, self.work_max, self.bytes_left = 0, 0, COMMAND_BYTES_MAX
         # Work and bytes left for this log entry, including its scripts. Below 0, the entry ends early.
         self.entry_work_left = self.entry_bytes_left = 0
@@ -225,8 +227,8 @@ class Context:
 
     @property
     def charges_bytes(self) -> bool:
-        """Whether the charges of `BYTES_LEVEL` apply to this command."""
-        return self.level >= BYTES_LEVEL or not self.revision
+        """Whether the charges of `Compat.charges_rows` apply to this command."""
+        return self.compat.charges_rows or not self.revision
 
     # Strings.
 
@@ -379,7 +381,7 @@ class Context:
 
     def swap(self, first: int, second: int) -> None:
         """Exchange two databases."""
-        self._keyspace.swap(first, second, self.revision if self.level >= REVISIONS_LEVEL else 0)
+        self._keyspace.swap(first, second, self.revision if self.compat.exact_revisions else 0)
         self.use(self.database)
 
     def swap_revision(self) -> int:

@@ -7,7 +7,6 @@ measures how long that takes.
 
 from typing import Final
 
-from respraft.engine.budget import WORK_LEVEL
 from respraft.engine.context import Context
 from respraft.engine.sampling import work_of_draws
 from respraft.keyspace.collection import Value
@@ -47,7 +46,7 @@ RANK_ELEMENTS: Final = 14
 
 FIRST_DRAW_ELEMENTS: Final = 6
 NEXT_DRAW_ELEMENTS: Final = 4
-"""The work of drawing from a large collection, besides what release 0.1.0 counts (`work_of_draws`)."""
+"""The work of drawing from a large collection, besides `work_of_draws`."""
 
 POPPED_ELEMENTS: Final = 4
 """The work of removing a member of a large set or sorted set, besides one element."""
@@ -72,11 +71,11 @@ SPARSE_BYTES_PER_ELEMENT: Final = 10
 
 
 def spend_more(ctx: Context, elements: int) -> None:
-    """Count work that release 0.1.0 does not count.
+    """Count work that depends on `Compat.charges_weights`.
 
     A single command may always do this work. Then the log entry, or the turn of a read, ends early.
     """
-    if ctx.level < WORK_LEVEL:
+    if not ctx.compat.charges_weights:
         return
     if ctx.inside:
         ctx.spend(elements)
@@ -88,7 +87,7 @@ def spend_more(ctx: Context, elements: int) -> None:
 
 def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
     """Count the work for reading some elements of a collection, one behind the other."""
-    is_packed = not found.collection and ctx.level >= WORK_LEVEL
+    is_packed = not found.collection and ctx.compat.charges_weights
     ctx.spend(number // PACKED_PER_ELEMENT if is_packed else number)
 
 

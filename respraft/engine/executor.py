@@ -27,10 +27,10 @@ from typing import Any, Final
 
 from respraft.commands.list_handoff import POPS, PUSHES
 from respraft.commands.raft import has_revision
+from respraft.compat import Compat
 from respraft.engine.acl_users import refuse
 from respraft.engine.batch import UNKNOWN, Calls, by_columns, ends_of, refusal_of
 from respraft.engine.budget import (
-    BYTES_LEVEL,
     COMMAND_BYTES_MAX,
     ENTRY_BYTES_MAX,
     ENTRY_READ_BYTES_MAX,
@@ -40,9 +40,7 @@ from respraft.engine.budget import (
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
     READ_WORK_MAX,
-    REVISIONS_LEVEL,
     TRANSACTION_WORK_MAX,
-    WORK_LEVEL,
     WRITE_WORK_MAX,
 )
 from respraft.engine.command_stats import HEAVY_BYTES, HEAVY_ELEMENTS, Meter
@@ -203,10 +201,10 @@ class Executor:
         """Collect effects of these kinds from now on, and no others."""
         self._context.want_effects(kinds)
 
-    def use_level(self, level: int) -> None:
-        """See `Context.level`."""
-        self._context.level = self.users.level = level
-        self._keyspace.removals.active = level >= REVISIONS_LEVEL
+    def use_compat(self, compat: Compat) -> None:
+        """Run the next commands with these switches."""
+        self._context.compat = self.users.compat = compat
+        self._keyspace.removals.active = compat.exact_revisions
 
     def take_effects(self) -> list[Any]:
         """Return the effects since the last call."""
@@ -310,7 +308,7 @@ class Executor:
         context = self._context
         journal = self._keyspace.journal
         databases, users = calls.databases, calls.users
-        budget, charges = self._budget, context.level >= BYTES_LEVEL
+        budget, charges = self._budget, context.compat.charges_rows
         for position, args in enumerate(calls.commands[start:end], start):
             context.user = users[position] if users else None
             database = databases[position] if databases else 0
@@ -318,7 +316,7 @@ class Executor:
                 context.use(database)
             context.revision = revision + position
             definition = calls.definitions[position]
-            is_large = definition is self._transaction and context.level >= WORK_LEVEL
+            is_large = definition is self._transaction and context.compat.large_transactions
             context.begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX)
             self._activity.command(definition.name)
             budget.begin(COMMAND_BYTES_MAX if charges else 0)
@@ -336,7 +334,7 @@ class Executor:
             # Calls that can run together must not change what is counted here, because `_run_together` counts
             # nothing, and each node divides an entry in its own way.
             work, size = context.work_max - context.work_left, COMMAND_BYTES_MAX - context.bytes_left
-            if definition.work and context.level >= WORK_LEVEL:
+            if definition.work and context.compat.charges_weights:
                 work += definition.work_of(args)
             if charges and definition.together is None:
                 size += self._replied + budget.used
@@ -393,7 +391,7 @@ class Executor:
         found, definitions, users = self._finder.look_up(alike, inside=True)
         calls = Calls(found, databases, definitions, [0] * len(found))
         replies: list[Reply] = []
-        coming = len(args[1]) if context.level >= BYTES_LEVEL else 0
+        coming = len(args[1]) if context.compat.charges_rows else 0
         if not users and self._keyspace.written_bytes + coming <= ENTRY_BYTES_MAX:  # So they cannot fail.
             replies = calls.run_alike(context)
         if replies:
@@ -454,7 +452,7 @@ class Executor:
         self._budget.held = self._replied = 0
         try:
             context.inside = True
-            if definition.work and context.level >= WORK_LEVEL:
+            if definition.work and context.compat.charges_weights:
                 context.spend(definition.work_of(args))
             if charges and self.scripting.running:  # Words of scripts are copies, which no client has sent.
                 context.spend_bytes(sum(map(len, args)))

@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice, takewhile
 from typing import Final
 
-from respraft.engine.budget import BYTES_LEVEL
 from respraft.engine.context import Context, ExpiryAhead
 from respraft.keyspace.record import PLACE_BYTES, PLACES, place_of, place_start
 
@@ -58,7 +57,7 @@ def random_key(ctx: Context) -> bytes | None:
 
 def _all_live(ctx: Context) -> bool:
     """Tell whether no key has expired. Otherwise each key is looked at, and charged."""
-    if ctx.level < BYTES_LEVEL:  # As the nodes of earlier releases decide, unless they have just started.
+    if not ctx.compat.charges_rows:
         return ctx.now_ms < ctx.data.first_expiry
     return not ctx.data.has_due(ctx.now_ms)
 

@@ -8,7 +8,7 @@ from zlib import crc32
 
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.engine.arguments import parse_database
-from respraft.engine.budget import BYTES_LEVEL, REPLIES_LEVEL, WORK_LEVEL, WRITE_WORK_MAX
+from respraft.engine.budget import WRITE_WORK_MAX
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import Context
 from respraft.engine.costs import LONG_CODE_BYTES, spend_on_code
@@ -32,11 +32,6 @@ from respraft.lua.state import NO_SEED
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
 from respraft.resp.replies import OK, Reply, SimpleString
-
-SCRIPTS_LEVEL: Final = 3
-"""The feature level from which ACL rules hold for SELECT and TIME in scripts, each script of an entry has
-random numbers of its own, scripts can go through tables that have tables as keys, and loading a library
-counts as work of its entry."""
 
 READERS_MAX: Final = 10_000
 """Scripts that `Scripting.has_read` remembers."""
@@ -223,7 +218,7 @@ class Scripting:
         ctx = self._ctx
         if not ctx.revision:
             return NO_SEED if self._is_guessed else ctx.random.getrandbits(_SEED_BITS)
-        if ctx.level < SCRIPTS_LEVEL:
+        if not ctx.compat.seeds_each_script:
             return ctx.revision
         # Seeds that are near each other give almost the same first number. So mix them, as SplitMix64 does.
         mixed = ctx.revision * 0x9E3779B97F4A7C15 + self._scripts_begun & _WORD
@@ -285,8 +280,7 @@ class Scripting:
             ctx.budget.mark(),
             draws.getstate() if revision == ctx.revision != 0 else None,
         )
-        interpreter.like_0_1_0 = ctx.level < WORK_LEVEL
-        interpreter.like_0_2_0 = ctx.level < SCRIPTS_LEVEL
+        interpreter.compat = ctx.compat
         self._begin_to_share()
         self._checked = self._finder.short or ctx.user is not None or self.show is not None
         self._read_only = read_only
@@ -314,7 +308,7 @@ class Scripting:
     def end_library(self) -> None:
         """End the run of a library that is being loaded."""
         self.running = False
-        if self._ctx.level >= SCRIPTS_LEVEL:
+        if self._ctx.compat.charges_script_overhead:
             self._ctx.entry_work_left -= self._work_done()
 
     def _work_done(self) -> int:
@@ -357,9 +351,9 @@ class Scripting:
             return self._call(args)
         except ReplyError:
             ctx = self._ctx
-            if self._is_guessed and ctx.bytes_left < 0 and ctx.level < BYTES_LEVEL:
+            if self._is_guessed and ctx.bytes_left < 0 and not ctx.compat.charges_rows:
                 raise Writes from None  # A log entry does not count all of these bytes.
-            if ctx.level >= WORK_LEVEL and (ctx.work_left < 0 or ctx.bytes_left < 0):
+            if ctx.compat.scripts_share_work and (ctx.work_left < 0 or ctx.bytes_left < 0):
                 self.interpreter.take_work(TOO_MANY_UNITS)  # So the script cannot go on, and changes nothing.
             raise
 
@@ -383,9 +377,9 @@ class Scripting:
         return reply
 
     def _begin_to_share(self) -> None:
-        """Begin to count what the script pays for its commands. Release 0.1.0 does not count it."""
+        """Begin to count what the script pays for its commands."""
         ctx = self._ctx
-        self._paid_until = ctx.work_left - FREE_ELEMENTS if ctx.level >= WORK_LEVEL else -(1 << 62)
+        self._paid_until = ctx.work_left - FREE_ELEMENTS if ctx.compat.scripts_share_work else -(1 << 62)
 
     def _write(self, args: Args) -> ReplyError | None:
         """Note that the script writes, or return why it may not."""
@@ -423,7 +417,7 @@ class Scripting:
         """Tell whether a command may be called. None: there is no such command."""
         definition = self._finder.find(args)
         user = self._ctx.user
-        if self._ctx.level >= SCRIPTS_LEVEL and (
+        if self._ctx.compat.acl_checks_all_script_calls and (
             definition is None or not definition.name or definition is NO_ROOM
         ):
             known = _published(args)
@@ -436,7 +430,7 @@ class Scripting:
     def _call_checked(self, args: Args) -> Reply:
         ctx = self._ctx
         name = args[0].upper()
-        if len(name) > NAME_BYTES_PER_UNIT and ctx.level >= SCRIPTS_LEVEL:
+        if len(name) > NAME_BYTES_PER_UNIT and ctx.compat.charges_script_overhead:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         differs = name in _DIFFER_IN_READS
         if self._is_guessed and (differs or (name == b"XREAD" and b"+" in args)):  # Only reads know `+`.
@@ -446,7 +440,7 @@ class Scripting:
             return self._call_own(own, args)
         definition = self._finder.find(args)
         if definition is None:
-            return _refuse(args, like_0_1_0=ctx.level < REPLIES_LEVEL)
+            return _refuse(args, as_redis=ctx.compat.redis_edge_replies)
         if not definition.name:
             return _wrong_number()
         refusal = self._check_access(definition, args)
@@ -480,7 +474,7 @@ class Scripting:
 
     def _call_own(self, definition: Definition, args: Args) -> Reply:
         """Run a command of `_OWN`."""
-        if self._ctx.level >= SCRIPTS_LEVEL:
+        if self._ctx.compat.acl_checks_all_script_calls:
             refusal = (
                 self._check_access(definition, args) if len(args) == definition.arity else _wrong_number()
             )
@@ -525,13 +519,13 @@ def _allows(user: User, definition: Definition, args: Args) -> bool:
     return denial is None or denial.reason != COMMAND
 
 
-def _refuse(args: Args, *, like_0_1_0: bool) -> ReplyError:
+def _refuse(args: Args, *, as_redis: bool) -> ReplyError:
     """Return the error for a command that no script may call, or that does not exist."""
-    facts, name = published(), _published_name(args[:1] if like_0_1_0 else args)
+    facts, name = published(), _published_name(args if as_redis else args[:1])
     if name not in facts:
         return ReplyError("ERR", "Unknown Redis command called from script")
     arity = facts[name]["arity"]
-    if not like_0_1_0 and (len(args) < -arity or len(args) != arity > 0):
+    if as_redis and (len(args) < -arity or len(args) != arity > 0):
         return _wrong_number()
     return not_allowed_inside()
 

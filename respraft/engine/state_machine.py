@@ -10,18 +10,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Final
 
-from respraft.commands.first_release import FIRST_RELEASE, replay
+from respraft.commands.first_release import replay
 from respraft.commands.functions import only_reads
+from respraft.compat import NEW_CLUSTER, at_level
 from respraft.engine.acl_users import Users
-from respraft.engine.batch import as_in_0_1_0, by_columns
-from respraft.engine.budget import WORK_LEVEL
+from respraft.engine.batch import by_columns, with_first_subcommand
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Definition
 from respraft.engine.effects import no_receivers
 from respraft.engine.executor import Executor
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
-from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
+from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
 from respraft.resp.replies import Reply, checksum
@@ -69,7 +69,7 @@ class KeyspaceMachine:
         self._commands = 0  # Of the entry that is being applied.
         self._run_load = 0.0  # The sum of `Executor.entry_load` since the last commit.
         self._wanted_effects = 0
-        self._level = 1
+        self._compat = NEW_CLUSTER
         self._receivers: Callable[[int, bytes], int] = no_receivers
         self._show: Callable[[int, list[bytes]], None] | None = None  # Gets the commands of scripts.
         self.expired_keys = 0
@@ -88,7 +88,7 @@ class KeyspaceMachine:
         self._execution = Executor(self._keyspace, self._lookup, self._rng, self.meter)
         self._stocks = ReadyKeys(self._keyspace, self._rng)
         self._execution.want_effects(self._wanted_effects)
-        self._execution.use_level(self._level)
+        self._execution.use_compat(self._compat)
         self._execution.receivers = self._receivers
         self._execution.scripting.show = self._show
 
@@ -108,9 +108,9 @@ class KeyspaceMachine:
         return self._evicted_bytes + self._keyspace.evicted_bytes
 
     def use_level(self, level: int) -> None:
-        """Count work as all nodes do at this feature level (`Definition.work`)."""
-        self._level = level
-        self._execution.use_level(level)
+        """Use the switches of this feature level from the next entry on."""
+        self._compat = at_level(level)
+        self._execution.use_compat(self._compat)
 
     def apply(
         self,
@@ -122,7 +122,7 @@ class KeyspaceMachine:
     ) -> list[Reply]:
         """Run one committed batch and the reads inside it; return the replies in that order."""
         self._keyspace.begin()
-        if self._level == FIRST_RELEASE and not self._has_old_rows:
+        if self._compat.replays_first_release and not self._has_old_rows:
             self._keyspace.allow_writes(allowed=True)
             try:
                 replay(self._keyspace, index, time_ms, commands, databases)
@@ -131,8 +131,8 @@ class KeyspaceMachine:
             return []
         self._commands = len(commands)
         start_s = self.meter.clock_s()
-        if self._level < WORK_LEVEL:
-            commands = as_in_0_1_0(commands, self._lookup)
+        if not self._compat.batches_keep_subcommands:
+            commands = with_first_subcommand(commands, self._lookup)
         self._execution.scripting.writes_checksum = 0
         replies = self._execution.apply(index, time_ms, commands, databases, reads)
         self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
@@ -171,7 +171,7 @@ class KeyspaceMachine:
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
         self._run_load = 0.0
-        if self._has_old_rows and self._level >= CONVERSION_LEVEL:
+        if self._has_old_rows and self._compat.converts_old_rows:
             effects = self._execution.take_effects()
             self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
             self.flush()

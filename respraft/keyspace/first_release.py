@@ -12,7 +12,7 @@ each head its value, and makes the expiry index and the counts fit the records.
 
 **When.** `KEY_OF_CONVERSION` in the state says that the conversion is due. A node sets it at its start if no
 other node can be running on the old rows (`node/startup.py`). Otherwise all nodes set it at the log entry
-that raises the feature level to `CONVERSION_LEVEL`. Until then they treat the rows as 0.2.0 does.
+that turns on `Compat.converts_old_rows`. Until then they treat the rows as 0.2.0 does.
 
 **Equal rows.** Nodes that convert at their start do so at different log entries. So the number of a value's
 row is a hash of its key, and does not come from the keyspace's counter. The remaining entries of the first
@@ -28,6 +28,7 @@ from hashlib import blake2b
 from itertools import chain, islice
 from typing import Final, TypeAlias
 
+from respraft.compat import at_level, is_first_release_configuration
 from respraft.keyspace.keyspace import META_NUMBER
 from respraft.keyspace.record import (
     DATABASES,
@@ -55,9 +56,6 @@ from respraft.keyspace.record import (
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, end_of
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 
-CONVERSION_LEVEL: Final = 3
-"""The feature level from which no state has old rows, unless it has `KEY_OF_CONVERSION`."""
-
 WRITE_BYTES: Final = 4 << 20
 """Memory for the rows of one write, besides those of its last key."""
 
@@ -70,9 +68,6 @@ ENTRIES_AT_ONCE: Final = 256
 _KEY_OF_LEVEL: Final = META + b"level"
 _KEY_OF_CONFIGURATION: Final = META + b"configuration"
 
-_OLD_CONFIGURATION: Final = b"\x96"
-"""First byte of a configuration that the first release wrote: an array of six fields in MessagePack."""
-
 _HASHED: Final = 1 << 63
 """Set in each number that is a hash. The counter never gets there."""
 
@@ -83,7 +78,7 @@ _log: Final = logging.getLogger("respraft.keyspace")
 
 
 def prepare(store: StateStore) -> bool:
-    """Convert a state if that is due. Return whether it has old rows that wait for `CONVERSION_LEVEL`."""
+    """Convert a state if that is due. Return whether it has old rows that wait for a higher level."""
     if store.get(KEY_OF_CONVERSION) is not None:
         _convert(store)
         return False
@@ -134,12 +129,12 @@ def string_record(key: bytes, expire_at: int, revision: int, value: bytes) -> by
 
 
 def _is_before_conversion(store: StateStore) -> bool:
-    return int(store.get(_KEY_OF_LEVEL) or 1) < CONVERSION_LEVEL
+    return not at_level(int(store.get(_KEY_OF_LEVEL) or 1)).converts_old_rows
 
 
 def _has_old_rows(store: StateStore) -> bool:
     """Tell whether a conversion would change anything. Records are read only if there is a sign of that."""
-    suspect = (store.get(_KEY_OF_CONFIGURATION) or b"").startswith(_OLD_CONFIGURATION) or any(
+    suspect = is_first_release_configuration(store.get(_KEY_OF_CONFIGURATION)) or any(
         _has_sign(store, database) for database in range(DATABASES)
     )
     return suspect and any(_changes(store))

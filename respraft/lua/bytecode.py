@@ -195,7 +195,7 @@ def _insert_charges(function: _Function, operations: list[int], *, stand_ins: bo
         if operation in _JUMPS:
             _correct_jump(code[place], place, starts, changed)
     function.code, function.lines = changed, changed_lines
-    if stand_ins:  # Otherwise the names in errors stay as release 0.2.0 has them.
+    if stand_ins:  # Otherwise the names in errors must stay as they are: scripts can store them.
         function.variables = _move_variables(function.variables, [*starts, len(changed)])
 
 

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from hashlib import sha1
 from typing import Any, Final
 
+from respraft.compat import CURRENT
 from respraft.lua.shebang import body_of, script_flags
 from respraft.lua.state import (
     ADDRESSES,
@@ -33,7 +34,7 @@ RUN_UNITS: Final = 50
 """What each run costs besides its own work."""
 
 NEW_STATE_UNITS: Final = 10_000
-"""What a run costs besides if it needs a new Lua state, from feature level 3."""
+"""What a run costs besides if it needs a new Lua state."""
 
 OBJECT_KEYS_FACTOR: Final = 10
 """A run that stops at an object key ends its Lua state if it has allocated much. Nodes measure that
@@ -102,10 +103,7 @@ class Interpreter:
         self.work_left = COMMAND_WORK_MAX
         """What is left for the scripts of this command. Set it to COMMAND_WORK_MAX for each one, and begin
         no script if it is negative."""
-        self.like_0_1_0 = False
-        """Nodes with release 0.1.0 may run the same scripts. They must end the same way on all nodes."""
-        self.like_0_2_0 = False
-        """The same for release 0.2.0 or an earlier one."""
+        self.compat = CURRENT
         self._plain = self._running = _Runner(limits, PLAIN_KEYS)
         self._runners = {PLAIN_KEYS: self._plain}
 
@@ -173,7 +171,7 @@ class Interpreter:
         if len(result) == SIMPLE:
             return to_integer(result[1]) if type(result[1]) is float else result[1]
         if result[1] is True:
-            return to_reply(result[LIST_AT:], like_0_1_0=self.like_0_1_0)
+            return to_reply(result[LIST_AT:], big_numbers=self.compat.redis_edge_replies)
         text, source, line = result[2:5]
         if source is not None and line is not None:
             text = b"%b script: %b, on %b:%d." % (text, title, source, line)
@@ -186,7 +184,7 @@ class Interpreter:
     @property
     def _most_work(self) -> int:
         """Units that are charged for a run that has reached a limit."""
-        return self._limits.work + (0 if self.like_0_1_0 else EARNING_CALLS_MAX * CALL_UNITS)
+        return self._limits.work + (EARNING_CALLS_MAX * CALL_UNITS if self.compat.scripts_share_work else 0)
 
     def _execute(
         self, called: bytes | bool | None, text: bytes, words: list[bytes], keys: int, host: Host, seed: int
@@ -199,7 +197,7 @@ class Interpreter:
                 result = self._execute_with_object_keys(called, text, words, keys, host, seed)
         except OutOfMemory as error:
             self.work_left -= self._most_work  # It took as long as much work does.
-            raise (too_much_work() if isinstance(error, _TooMuchFor010) else too_much_memory()) from None
+            raise (too_much_work() if isinstance(error, _GivenUp) else too_much_memory()) from None
         if isinstance(result, bytes):
             return result
         if len(result) > SIMPLE:
@@ -216,15 +214,15 @@ class Interpreter:
     ) -> tuple[Any, ...] | bytes:
         """Begin a run again that has used a table or a function as a key.
 
-        Earlier releases have no stand-ins, and count other instructions. So a run that is the same on all of
-        their nodes is repeated in their way.
+        Without `Compat.orders_object_keys`, other nodes may have no stand-ins, and count other instructions.
+        So a run that is the same on all of them is repeated in their way.
         """
         host.undo()
         result = self._use(STAND_INS).run(self, called, text, words, keys, host, seed)
-        if not self.like_0_2_0 and isinstance(result, tuple):
+        if self.compat.orders_object_keys and isinstance(result, tuple):
             self.work_left -= min(NEW_STATE_UNITS, OBJECT_KEYS_FACTOR * (RUN_UNITS + int(result[0])))
         if (
-            self.like_0_2_0
+            not self.compat.orders_object_keys
             and not self._running.needs_stand_ins
             and _reason(result) not in (b"work", b"seed")
         ):
@@ -252,8 +250,8 @@ def _not_compiled(mistake: bytes) -> ReplyError:
     return to_error(b"ERR Error compiling script (new function): " + mistake)
 
 
-class _TooMuchFor010(OutOfMemory):
-    """Release 0.1.0 gives up this run without trying the full limit, and says that it did too much work."""
+class _GivenUp(OutOfMemory):
+    """The run is not tried with the full limit, and its reply says that it did too much work."""
 
 
 class _Runner:
@@ -302,8 +300,8 @@ class _Runner:
         Raises:
             OutOfMemory: even a new state with the full limit has not enough.
         """
-        # Release 0.1.0 ends some runs at the first limit. Only a new state reaches that on all nodes alike.
-        for is_new in _TWO_TRIES if owner.like_0_1_0 else _ONE_TRY:
+        # Where a run can end at the first limit, a new state decides: it is the same on all nodes.
+        for is_new in _ONE_TRY if owner.compat.retries_late_out_of_memory else _TWO_TRIES:
             compiled = self.compiled(text, library=called is not None)
             if isinstance(compiled, bytes):
                 return compiled
@@ -315,7 +313,7 @@ class _Runner:
             except OutOfMemory as error:
                 self._renew()
                 if is_new and isinstance(error, OutOfMemoryLate):
-                    raise _TooMuchFor010 from None
+                    raise _GivenUp from None
             finally:
                 self._tidy()
             host.undo()
@@ -324,7 +322,7 @@ class _Runner:
             compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)
             result = self._run_in(state, owner, compiled, called, words, keys, host, seed)
             # All nodes get here after an overflow, but not all for lack of memory.
-            if state.has_overflowed and not _is_stopped(result) and not owner.like_0_2_0:
+            if state.has_overflowed and not _is_stopped(result) and owner.compat.charges_script_overhead:
                 owner.work_left -= NEW_STATE_UNITS
             return result
         finally:
@@ -342,8 +340,7 @@ class _Runner:
         host: Host,
         seed: int,
     ) -> tuple[Any, ...]:
-        state.be_like_0_1_0(owner.like_0_1_0)
-        state.be_like_0_2_0(owner.like_0_2_0)
+        state.use_compat(owner.compat)
         result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
         if self._keys == STAND_INS:
             self.needs_stand_ins = state.needs_stand_ins()

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 from lupa import lua51
 
+from respraft.compat import CURRENT, Compat
 from respraft.lua.bytecode import TooComplex, limit_instructions, strip
 from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
@@ -48,7 +49,7 @@ STAND_INS: Final = b"stand-ins"
 """A state in which numbers stand in for tables and functions as keys (`lua/sandbox/stand_ins.lua`)."""
 
 ADDRESSES: Final = b"addresses"
-"""A state that hashes such keys by their addresses, as releases 0.1.0 and 0.2.0 do."""
+"""A state that hashes such keys by their addresses."""
 
 NO_SEED: Final = -1
 """A run with this seed stops with the reason "seed" when it needs a random number."""
@@ -120,7 +121,7 @@ class OutOfMemory(Exception):
 
 
 class OutOfMemoryLate(OutOfMemory):
-    """The same, but release 0.1.0 says that the run did too much work."""
+    """The same, while the sandbox described an error (`Compat.retries_late_out_of_memory`)."""
 
 
 class State:
@@ -140,7 +141,7 @@ class State:
         """A run has reached the memory limit. The state must go, too."""
         self.used_before = 0
         """Bytes in use behind the last run or collection."""
-        self._like_0_1_0 = self._like_0_2_0 = False
+        self._compat = CURRENT
         self._host: Host | None = None
         self._failure: BaseException | None = None
         """What the host raised."""
@@ -200,7 +201,7 @@ class State:
                 core[b"libraries"] = install(runtime, core[b"charge"], core[b"made"], core[b"object_keys"])
             if name != "stand_ins" or self._keys == STAND_INS:
                 load(_compiled_files()[name])(core)
-        core[b"be_like_0_2_0"](self._like_0_2_0)
+        _set_switches(core, self._compat)
         return core
 
     def close(self) -> None:
@@ -212,17 +213,11 @@ class State:
         """Tell whether the last run with STAND_INS could differ between nodes without them."""
         return bool(self._core[b"needs_stand_ins"]())
 
-    def be_like_0_1_0(self, is_like: bool) -> None:
-        """Choose whether the next runs have the limit of release 0.1.0, which calls do not raise."""
-        if is_like != self._like_0_1_0:
-            self._like_0_1_0 = is_like
-            self._core[b"be_like_0_1_0"](is_like)
-
-    def be_like_0_2_0(self, is_like: bool) -> None:
-        """Choose whether the next runs end as in release 0.2.0 or an earlier one."""
-        if is_like != self._like_0_2_0:
-            self._like_0_2_0 = is_like
-            self._core[b"be_like_0_2_0"](is_like)
+    def use_compat(self, compat: Compat) -> None:
+        """Choose the switches for the next runs."""
+        if compat is not self._compat:
+            self._compat = compat
+            _set_switches(self._core, compat)
 
     def compile(self, source: bytes, name: bytes, *, library: bool = False) -> Any:
         """Return a Lua function, or the text of the mistake.
@@ -496,6 +491,12 @@ class State:
 
 
 _NO_MEMORY: Final = b"memory", b"stop"
+
+
+def _set_switches(core: Any, compat: Compat) -> None:
+    core[b"set_switches"](
+        compat.scripts_share_work, compat.charges_script_overhead, compat.orders_object_keys
+    )
 
 
 def _refuse_attribute(*_: object) -> NoReturn:

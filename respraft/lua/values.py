@@ -116,15 +116,15 @@ def to_integer(value: float) -> int:
     return int(value) if abs(value) < 1 << 63 else _INT64_MIN
 
 
-def to_reply(tokens: Sequence[Any], *, like_0_1_0: bool = False) -> Reply:
+def to_reply(tokens: Sequence[Any], *, big_numbers: bool = True) -> Reply:
     """Build the reply from the list of `lua/sandbox/run.lua`.
 
     Args:
         tokens: The list.
-        like_0_1_0: Return a big number as a Decimal, as that release does. RAFT.ONCE stores replies, so all
+        big_numbers: False returns a big number as a Decimal. RAFT.ONCE stores replies, so all
             nodes must have the same.
     """
-    reply: Reply = _next_reply(iter(tokens), _SIMPLE_0_1_0 if like_0_1_0 else _SIMPLE)
+    reply: Reply = _next_reply(iter(tokens), _SIMPLE if big_numbers else _WITH_DECIMALS)
     return reply
 
 
@@ -169,4 +169,4 @@ _SIMPLE: Final[dict[bytes, Callable[[Any], Any]]] = {
     b"status": _to_status,
     b"verbatim": _to_verbatim,
 }
-_SIMPLE_0_1_0: Final = _SIMPLE | {b"big_number": lambda text: Decimal(_one_line(text))}
+_WITH_DECIMALS: Final = _SIMPLE | {b"big_number": lambda text: Decimal(_one_line(text))}

@@ -5,6 +5,7 @@ import secrets
 from pathlib import Path
 from typing import Final
 
+from respraft.compat import at_level
 from respraft.config import Config
 from respraft.raft.clock import LogClock
 from respraft.raft.configuration import Configuration
@@ -33,8 +34,6 @@ they change so that the previous release cannot read them."""
 
 KEY_OF_FORMAT: Final = META_PREFIX + b"format"
 """The first release (commit e3e9476) does not write it."""
-
-_LAST_LEVEL_WITH_OLD_ROWS: Final = 2
 
 _READ_BYTES: Final = 4 << 20
 """Of the log, at a time."""
@@ -75,7 +74,7 @@ def _converts_at_start(store: StateStore, log_store: LogStore, *, has_format: bo
     That release cannot run beside later ones, so all nodes convert its state at their start. But if 0.1.0 or
     0.2.0 has used the state, other members may still run it, and this node must get the same results.
     """
-    if int(store.get(META_PREFIX + META_LEVEL) or 1) > _LAST_LEVEL_WITH_OLD_ROWS:
+    if at_level(int(store.get(META_PREFIX + META_LEVEL) or 1)).converts_old_rows:
         return False
     configuration = store.get(META_PREFIX + META_CONFIGURATION)
     if configuration is None or next(store.keys(*_RECORDS), None) is None:

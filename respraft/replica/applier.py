@@ -9,11 +9,12 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
+from respraft.compat import FEATURE_LEVEL, FIRST_RELEASE, at_level, is_first_release_configuration
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
-from respraft.replica.feature_level import FEATURE_LEVEL, check_level, decode_level
-from respraft.replica.fingerprints import FINGERPRINT_LEVEL, Fingerprints
+from respraft.replica.feature_level import check_level, decode_level
+from respraft.replica.fingerprints import Fingerprints
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
     KIND_BATCH,
@@ -42,9 +43,6 @@ _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
 
 _LEVEL: Final = bytes([KIND_LEVEL])
-
-_OLD_CONFIGURATION: Final = b"\x96"
-"""First byte of a configuration of the first release (commit e3e9476): an array of six fields."""
 
 _APPLIED: Final = struct.Struct("<QQQ")  # Index, term, log time in ms.
 
@@ -104,7 +102,7 @@ class Applier:
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
-        self._old_configuration = (configuration or b"").startswith(_OLD_CONFIGURATION)
+        self._old_configuration = is_first_release_configuration(configuration)
         if self.configuration is not None:
             self.sessions.retain(self.configuration.ids())
 
@@ -153,7 +151,7 @@ class Applier:
                 if entry.kind == KIND_CONFIGURATION:
                     meta[META_CONFIGURATION] = entry.payload
                     self.configuration = Configuration.decode(entry.payload)
-                    self._old_configuration = entry.payload.startswith(_OLD_CONFIGURATION)
+                    self._old_configuration = is_first_release_configuration(entry.payload)
                     self.sessions.retain(self.configuration.ids())
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
@@ -173,7 +171,7 @@ class Applier:
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:
             meta[META_LEVEL] = b"%d" % self.level
-        if self.level >= FINGERPRINT_LEVEL:
+        if at_level(self.level).fingerprints:
             meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
         self.index, self.term, self.log_time_ms = last.index, last.term, last.time_ms
@@ -185,11 +183,11 @@ class Applier:
             return self._apply_batch(entry, first, second, now_ms, samples)
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
-            if self.level < FINGERPRINT_LEVEL <= first:
+            if at_level(first).fingerprints and not at_level(self.level).fingerprints:
                 self.fingerprints.begin(entry.index)
             self.level = max(self.level, first)
             self.machine.use_level(self.level)
-        if entry.payload == COMPARE_PAYLOAD and self.level >= FINGERPRINT_LEVEL:
+        if entry.payload == COMPARE_PAYLOAD and at_level(self.level).fingerprints:
             self.fingerprints.begin(entry.index)
         opened = kind == KIND_OPEN and self.sessions.open(first, second, entry.index)
         if opened and first == self._node_id:
@@ -214,7 +212,7 @@ class Applier:
         counters.batches_applied += 1
         counters.commands_applied += len(commands)
         if self._old_configuration and not has_start_counter(self.sessions.nonce(session)):
-            self.machine.use_level(0)
+            self.machine.use_level(FIRST_RELEASE.level)
             self.machine.apply(entry.index, entry.time_ms, commands, databases, ())
             self.machine.use_level(self.level)
             return []

@@ -3,7 +3,7 @@
 Each release that adds commands or formats has a higher level than the previous release. A node cannot apply a
 command that its release does not know: it would reply with an error while other nodes change their state. So
 a command or a format with a higher level than the cluster's is refused before it enters the log
-(`Replica.allows`).
+(`Replica.allows`). `compat.py` says what each level changes.
 
 The state contains the level. While all members are connected to the leader and support a higher level, the
 leader raises it with a log entry (`payload.py`). Before that entry, every node can go back to the previous
@@ -12,17 +12,12 @@ finds the level in its log, its state or a snapshot, it stops.
 """
 
 from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import Protocol
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.raft.message import NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.payload import level_payload
-
-FEATURE_LEVEL: Final = 3
-"""The level that this release supports. Release 0.1.0 has level 1, and 0.2.0 has level 2. Increase it in a
-release that adds a command with a higher `level`, or writes something to the log, the state or its peers that
-the previous release does not know. Increase it also in a release that writes other rows for the same data,
-because nodes compare their rows (`server/cluster/consistency_check.py`)."""
 
 
 class UnsupportedLevel(Exception):

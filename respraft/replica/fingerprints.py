@@ -4,7 +4,7 @@ Nodes that apply the same entries to the same state have the same fingerprint af
 has another result on one node, the fingerprints of that node differ from then on.
 `server/cluster/fingerprint_check.py` compares them.
 
-A *series* of fingerprints begins at the entry that raises the feature level to `FINGERPRINT_LEVEL`, and again
+A *series* of fingerprints begins at the entry that turns on `Compat.fingerprints`, and again
 at each entry after which the nodes compare all their rows. The newest fingerprint is a part of the state, so
 a series continues over restarts and snapshots. Another version of respraft may word a reply differently. So
 a node does not continue the series of another version, and has no fingerprint until the next series begins.
@@ -13,9 +13,6 @@ a node does not continue the series of another version, and has no fingerprint u
 from typing import Final
 
 from respraft.raft.message import Index
-
-FINGERPRINT_LEVEL: Final = 3
-"""The feature level from which the state contains a fingerprint."""
 
 ENTRIES_KEPT: Final = 16_384
 """A node knows its fingerprints after at least so many of its last entries, for peers that are behind."""

@@ -28,6 +28,7 @@ from typing import Final, cast
 
 import msgspec
 
+from respraft.compat import Compat, at_level
 from respraft.config import Config
 from respraft.raft.message import Entry, Index, InstallSnapshot, Message, NodeId, ReadIndexResponse
 from respraft.raft.node import RaftNode
@@ -192,6 +193,11 @@ class Replica:
     def follows_since(self, since_ms: float) -> bool:
         """Tell whether this node has not led since a monotonic time; see `Reading.follows_since`."""
         return self._reading.follows_since(since_ms)
+
+    @property
+    def compat(self) -> Compat:
+        """The switches of the cluster's feature level, as far as this node has applied the log."""
+        return at_level(self._applier.level)
 
     def allows(self, level: int) -> bool:
         """Return whether commands and formats of this feature level may enter the log now

@@ -49,11 +49,10 @@ class Machine(Protocol):
         ...
 
     def use_level(self, level: int) -> None:
-        """Do as releases with this feature level do (`feature_level.py`), from the next entry on.
+        """Use the switches of this feature level (`compat.py`) from the next entry on.
 
-        So nodes with different releases have the same results. This is called at the start, after `restore`
-        and at the entry that raises the level. Before the first call, the level is 1. It is 0 for the
-        time of a batch of the first release (commit e3e9476), whose replies nobody needs.
+        This is called at the start, after `restore`, and at the entry that raises the level. Before the first
+        call, the level is 1. Nobody needs the replies of level 0.
         """
         ...
 

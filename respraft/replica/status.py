@@ -4,11 +4,11 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import Index, Message, NodeId, SnapshotPoint, Term
 from respraft.raft.ready import LogWrite, RaftStatus
 from respraft.replica.answer import Answer
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.message import (
     AdminRequest,
     AdminResponse,

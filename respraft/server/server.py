@@ -18,7 +18,6 @@ from functools import partial
 from typing import Any, Final
 
 from respraft.config import Config
-from respraft.engine.budget import REVISIONS_LEVEL
 from respraft.engine.command_stats import Usage
 from respraft.engine.definition import Definition
 from respraft.engine.effects import PLACE_BITS
@@ -171,7 +170,7 @@ class Server(Connections):
             self._loop,
             tell=notices.sender(QUESTIONS),
             answer=partial(run_for_others, self),
-            understood=partial(self.replica.allows, 2),
+            understood=lambda: self.replica.compat.fans_out_client_commands,
         )
         self._interests = CommitHints(
             self.effects,
@@ -371,7 +370,7 @@ class Server(Connections):
 
     def settle_watch(self, client: ClientView) -> Deferred:
         """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
-        if self.replica.allows(REVISIONS_LEVEL):
+        if self.replica.compat.exact_revisions:
             client.watch.unseen = self.replica.applied_index + 1 << PLACE_BITS
         return self.effects.when_delivered()
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from respraft.commands.first_release import FIRST_RELEASE
 from respraft.commands.registry import KEYSPACE
+from respraft.compat import FIRST_RELEASE
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
 from respraft.storage.state_memory import MemoryStateStore
@@ -88,7 +88,7 @@ def test_a_replay_gives_the_converted_rows_of_the_first_release(name: str, tmp_p
     converted, replayed = MemoryStateStore(), MemoryStateStore()
     converted.write({**rows, KEY_OF_CONVERSION: b""})
     machine = KeyspaceMachine(replayed, lookup=KEYSPACE.lookup)
-    machine.use_level(FIRST_RELEASE)
+    machine.use_level(FIRST_RELEASE.level)
     for index, time_ms, commands, databases in entries:
         machine.apply(index, time_ms, commands, databases, ())
         machine.expire(index, time_ms)

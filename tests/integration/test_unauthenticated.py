@@ -7,11 +7,11 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import NONCE_BYTES, Dialing
 from respraft.peer.interface import Introduction
 from respraft.raft.message import HeartbeatRequest, VoteRequest
-from respraft.replica.feature_level import FEATURE_LEVEL
 from tests.integration.cluster import SECRET, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 

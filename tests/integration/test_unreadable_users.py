@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import pytest
 
-from respraft.replica.feature_level import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL
 from tests.integration.cluster import REPOSITORY, STEADY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from respraft.replica.feature_level import FEATURE_LEVEL
+from respraft.compat import FEATURE_LEVEL
 from respraft.version import VERSION
 from tests.fixtures.make import FIXTURES
 from tests.fixtures.record import FAR_MS, drawn, send, strings, text

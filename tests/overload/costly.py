@@ -19,12 +19,12 @@ from typing import Final, TypeAlias
 
 from benchmarks.table import markdown
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
 from respraft.engine.definition import NO_SCRIPT, Args, Kind
 from respraft.engine.multi import COMMANDS_MAX, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore

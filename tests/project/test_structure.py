@@ -18,6 +18,7 @@ TESTS: Final = sorted(
 
 LAYERS: Final = (
     "version",
+    "compat",
     "exit_codes",
     "logs",
     "watchdog",

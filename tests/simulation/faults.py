@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
-from respraft.replica.feature_level import FEATURE_LEVEL
 
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
 

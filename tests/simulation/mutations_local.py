@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from respraft.commands.registry import lookup
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine import budget
 from respraft.engine.definition import Args, Definition
 from respraft.keyspace import rows as rows_module
@@ -17,7 +18,6 @@ from respraft.lua.interpreter import Interpreter
 from respraft.lua.state import ADDRESSES, State
 from respraft.replica import applier
 from respraft.replica.command_group import Client
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
 from respraft.server.clients.blocking import KEYS_BYTES_MAX, BlockedClient, BlockedClients, Name

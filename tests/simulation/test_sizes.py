@@ -16,7 +16,6 @@ FORMAT: Final = {
     "member_rows.HEAD_BYTES": "The length of a stored head.",
     "once_replies._SEQUENCE_BYTES": "The width of a stored sequence number.",
     "hash_expiry.HEAD_BYTES": "The length of a stored head.",
-    "first_release.CONVERSION_LEVEL": "A feature level.",
     "first_release._HASHED": "A bit of a stored number.",
     "hashes._HASHTABLE": "A stored flag.",
     "hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",

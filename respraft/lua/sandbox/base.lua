@@ -35,7 +35,7 @@ function core.contents_of(value)
   return shared[value] or value
 end
 
--- Below feature level 3, a script cannot go through keys of other types (`stand_ins.lua`).
+-- Without the switch `orders_object_keys`, a script cannot go through keys of other types (`stand_ins.lua`).
 local ORDERED = { number = true, string = true, boolean = true }
 
 local function check_order(key)
@@ -159,14 +159,14 @@ function base.loadstring(...)
   return core.compile(source, type(name) == "string" and name or source)
 end
 
-local loadstring_like_0_2_0 = base.loadstring
+local uncharged_loadstring = base.loadstring
 
 -- The name becomes a part of the compiled code, and is copied for each error.
 local function loadstring(...)
   local source, name = ...
   if type(source) ~= "string" then return core.native.loadstring(...) end
   if type(name) == "string" and name ~= source then charge(#name) end
-  return loadstring_like_0_2_0(...)
+  return uncharged_loadstring(...)
 end
 
 function base.load(reader, name)
@@ -275,7 +275,7 @@ local function charge_failure(message, raised, level, thread)
   end
 end
 
-local locate_like_0_2_0, locate_in_like_0_2_0 = locate, core.locate_in
+local uncharged_locate, uncharged_locate_in = locate, core.locate_in
 
 local function charge_and_locate(message)
   local raised = getinfo(3, "Sf")
@@ -286,13 +286,13 @@ end
 
 local function charge_and_locate_in(thread, message)
   charge_failure(message, getinfo(thread, 0, "f"), 0, thread)
-  return locate_in_like_0_2_0(thread, message)
+  return uncharged_locate_in(thread, message)
 end
 
-table.insert(core.switches, function(is_like_0_2_0)
-  locate = is_like_0_2_0 and locate_like_0_2_0 or charge_and_locate
-  core.locate_in = is_like_0_2_0 and locate_in_like_0_2_0 or charge_and_locate_in
-  base.loadstring = is_like_0_2_0 and loadstring_like_0_2_0 or loadstring
+table.insert(core.switches, function()
+  locate = core.charges_overhead and charge_and_locate or uncharged_locate
+  core.locate_in = core.charges_overhead and charge_and_locate_in or uncharged_locate_in
+  base.loadstring = core.charges_overhead and loadstring or uncharged_loadstring
   core.globals.loadstring = base.loadstring
 end)
 

@@ -121,7 +121,7 @@ end
 function core.end_ticks()
   local left = ticks_left
   ticks_left = math.huge
-  return core.like_0_2_0 and -math.huge or (ticks_max - left) * period / INSTRUCTIONS_PER_UNIT_MAX
+  return core.ticks_are_free and -math.huge or (ticks_max - left) * period / INSTRUCTIONS_PER_UNIT_MAX
 end
 
 -- Strings can make Lua slow by what they contain (`lua/strings.py`). So Python looks at strings with a long
@@ -283,7 +283,9 @@ core.charge, core.stop = charge, stop
 -- Functions that exchange code when the feature level changes. A test in that code would be one more instruction.
 core.switches = {}
 
-function core.be_like_0_2_0(is_like)
-  core.like_0_2_0 = is_like
-  for index = 1, #core.switches do core.switches[index](is_like) end
+-- `compat.py` explains the switches.
+function core.set_switches(shares_work, charges_overhead, orders_object_keys)
+  core.shares_work, core.unordered_keys = shares_work, not orders_object_keys
+  core.charges_overhead, core.ticks_are_free = charges_overhead, not charges_overhead
+  for index = 1, #core.switches do core.switches[index]() end
 end

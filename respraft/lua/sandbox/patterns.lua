@@ -254,18 +254,18 @@ local function plan(finds, subject, pattern, init, plain)
   return STEPS, subject, pattern, start
 end
 
-local plan_like_0_2_0 = plan
+local uncharged_plan = plan
 
 -- `find` goes through the whole pattern, however short the text is.
 local function charge_and_plan(finds, subject, pattern, init, plain)
   if finds and not plain and type(pattern) == "string" and #pattern > STEPS_PER_UNIT then
     charge(#pattern / STEPS_PER_UNIT)
   end
-  return plan_like_0_2_0(finds, subject, pattern, init, plain)
+  return uncharged_plan(finds, subject, pattern, init, plain)
 end
 
-table.insert(core.switches, function(is_like_0_2_0)
-  plan = is_like_0_2_0 and plan_like_0_2_0 or charge_and_plan
+table.insert(core.switches, function()
+  plan = core.charges_overhead and charge_and_plan or uncharged_plan
 end)
 
 -- Charge for captures as for other strings that are made, and return them.

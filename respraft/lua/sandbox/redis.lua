@@ -18,10 +18,9 @@ core.raise = raise
 local CALL_UNITS = 20
 local charge_call = core.charge_call
 
--- In release 0.1.0, calls do not raise the limit.
-function core.be_like_0_1_0(is_like)
-  charge_call = is_like and charge or core.charge_call
-end
+table.insert(core.switches, function()
+  charge_call = core.shares_work and core.charge_call or charge
+end)
 
 local LOG_UNITS = 1000 -- A script must not fill the disk.
 local LOG_BYTES_MAX = 1000
@@ -58,8 +57,7 @@ local function send(to, ...)
 end
 
 -- Python returns a simple value, or a value and what it means. If the commands of the script have done much work,
--- "stop" and this work come in between. Release 0.1.0 does not know that, and instructions count. So the other
--- cases must have as many instructions as there.
+-- "stop" and this work come in between. Instructions count, so the other cases must not pay for that test.
 local function receive(raises, value, kind, text, price, units, table_price)
   if kind == nil then
     if type(value) == "string" then return made(value) end

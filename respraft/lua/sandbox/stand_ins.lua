@@ -26,7 +26,7 @@ local has_removed, has_traversed
 function core.reset_stand_ins()
   stand_ins, objects, count, mixed = {}, {}, 0, {}
   has_removed, has_traversed = false, false
-  object_keys.are_ordered = not core.like_0_2_0
+  object_keys.are_ordered = not core.unordered_keys
 end
 
 -- Tell whether the last run could differ between nodes without stand-ins.

@@ -91,7 +91,7 @@ function strings.dump(...)
   return "\27Lua"
 end
 
-local dump_like_0_2_0, getfenv = strings.dump, debug.getfenv
+local uncharged_dump, getfenv = strings.dump, debug.getfenv
 
 -- C only has to refuse wrong arguments. A function of a script is none, and may be long.
 local function dump(...)
@@ -188,7 +188,7 @@ function tables.sort(...)
   return native.sort(...)
 end
 
-local sort_like_0_2_0 = tables.sort
+local uncharged_sort = tables.sort
 
 -- Do what `plain_cost` does for a list that has a metatable, or is not plain. Charge for one that is not plain:
 -- its function `__lt` may be one in C.
@@ -223,9 +223,9 @@ local function sort(...)
   return native.sort(...)
 end
 
-table.insert(core.switches, function(is_like_0_2_0)
-  strings.dump = is_like_0_2_0 and dump_like_0_2_0 or dump
-  tables.sort = is_like_0_2_0 and sort_like_0_2_0 or sort
+table.insert(core.switches, function()
+  strings.dump = core.charges_overhead and dump or uncharged_dump
+  tables.sort = core.charges_overhead and sort or uncharged_sort
 end)
 
 function tables.maxn(...)

@@ -19,8 +19,9 @@ from dataclasses import dataclass
 from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
+from respraft.compat import CURRENT, Compat
 from respraft.config import KIB, ClientConfig, is_loopback
-from respraft.engine.acl import STORED_LEVEL, Denial, User, changed, hash_of, unreadable_error
+from respraft.engine.acl import Denial, User, changed, hash_of, unreadable_error
 from respraft.engine.acl_users import DEFAULT, Users, needs_check, original, refuse
 from respraft.engine.definition import CALLS, NO_AUTH, Args, Definition
 from respraft.engine.effects import USERS_CHANGED
@@ -190,10 +191,10 @@ class Accounts(EffectReceiver):
         return self.default.enabled and self.default.without_password
 
     @property
-    def level(self) -> int:
-        """The feature level by which rules are stored."""
+    def compat(self) -> Compat:
+        """The switches by which rules are stored."""
         users = self._users()
-        return STORED_LEVEL if users is None else users.level
+        return CURRENT if users is None else users.compat
 
     @property
     def unreadable(self) -> list[bytes]:

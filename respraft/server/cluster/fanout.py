@@ -71,7 +71,7 @@ class FanOut(BusReceiver):
             answer: Runs a command of another node's client for the clients of this node, beginning after the
                 client with an id. Returns a part of the reply, and the id after which the next part begins;
                 0: this was the last part.
-            understood: Whether all nodes understand such questions. Release 0.1.0 does not.
+            understood: Whether all nodes understand such questions.
         """
         self._loop = loop
         self._tell = tell

@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from respraft.engine.acl import (
     CATEGORIES,
-    RULES_LEVEL,
     User,
     all_categories,
     changed,
@@ -87,7 +86,7 @@ def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
     """Return what changes the rules of a user on all nodes. Raise ReplyError if a rule is wrong."""
     user = server.accounts.present(name) or User(name)
     base = user.text()
-    stored_form(changed(load_user(name, base, level=server.accounts.level), rules, known_only=True))
+    stored_form(changed(load_user(name, base, compat=server.accounts.compat), rules, known_only=True))
     command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
     if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
         return _change(server, [b"ACL", b"DELUSER", name], command)
@@ -234,7 +233,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     except OSError as error:
         raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
     found: dict[bytes, bytes] = {}
-    level = max(server.accounts.level, RULES_LEVEL)
+    compat = server.accounts.compat.for_acl_file()
     for number, line in enumerate(lines, 1):
         words = line.split()
         if not words or words[0].startswith(b"#"):
@@ -245,7 +244,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
         if words[1] in found:
             raise ReplyError("ERR", f"{place}: user '{quoted(words[1])}' is there twice. Nothing was changed")
         try:
-            found[words[1]] = stored_form(changed(User(words[1], level=level), words[2:], known_only=True))
+            found[words[1]] = stored_form(changed(User(words[1], compat=compat), words[2:], known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
     return _change(server, [b"ACL", b"LOAD", *(word for pair in found.items() for word in pair)])

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 import tomlkit
 
 from respraft.commands.internal import INT32_MAX, OLD_NAMES, REPLICATED, Limits, parse_setting, refused
+from respraft.compat import at_level
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
 from respraft.config.loader import parse
 from respraft.engine.acl_users import DEFAULT
@@ -217,9 +218,6 @@ _log: Final = logging.getLogger("respraft.server")
 PASSWORD: Final = "requirepass"
 """Changes the password of the user `default` on all nodes, as ACL SETUSER does."""
 
-KEY_EVENTS_LEVEL: Final = 2
-"""Feature level from which `notify-keyspace-events` concerns all nodes."""
-
 _PATTERN_CHARACTERS: Final = b"*?["
 
 _HELP: Final = (
@@ -261,7 +259,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             if (
                 name == KEY_EVENTS
                 and server.settings()
-                and server.raft_status().feature_level >= KEY_EVENTS_LEVEL
+                and at_level(server.raft_status().feature_level).replicates_notification_setting
             ):
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
         else:

@@ -116,7 +116,7 @@ class RemoteSubscribers:
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the numbers that a node tells. Raises ValueError if it makes no sense."""
         if len(data) > BUS_MESSAGE_BYTES_MAX:
-            return  # Release 0.1.0 sends such notices if clients subscribe to many long names.
+            return  # Older nodes send such notices if clients subscribe to many long names.
         try:
             changes = _decode(data)
         except msgspec.DecodeError as error:
@@ -175,7 +175,7 @@ class RemoteSubscribers:
             try:
                 node.patterns.add(name)
             except ReplyError:
-                return  # Release 0.1.0 allows more patterns of some kinds. They are not counted.
+                return  # Older nodes allow more patterns of some kinds. They are not counted.
         node.counts[kind, name] = number
         node.bytes += len(name) + NAME_BYTES
 

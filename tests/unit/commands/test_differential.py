@@ -20,12 +20,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from respraft.commands.registry import KEYSPACE_COMMANDS
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.definition import Definition, Kind
 from respraft.engine.documentation import command_docs, command_info
 from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.table import CommandTable
 from respraft.keyspace.settings import DEFAULTS
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
 from tests.support.small_limits import rows_soon

@@ -4,9 +4,9 @@ from hashlib import sha1
 
 import pytest
 
+from respraft import compat
 from respraft.commands.registry import lookup
 from respraft.engine import scripting
-from respraft.engine.budget import REPLIES_LEVEL, WORK_LEVEL
 from respraft.engine.costs import CODE_BYTES_PER_ELEMENT
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
@@ -41,40 +41,40 @@ def test_a_transaction_goes_on_after_a_script_without_an_end(session: Session) -
 
 def test_a_script_may_get_much_from_its_commands(session: Session) -> None:
     """It needs more memory than a used Lua state has, so it runs again in a new one."""
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     session.run("SET", "text", "x" * 2_000_000)
     many = "local t = {} for i = 1, 9 do t[i] = redis.call('GETRANGE', 'text', i, -1) end return #t"
     assert session.run("EVAL", many, 0) == 9
 
 
-@pytest.mark.parametrize("level", [1, WORK_LEVEL])
+@pytest.mark.parametrize("level", [1, 2])
 def test_a_script_may_do_more_work_if_it_calls_many_commands(session: Session, level: int) -> None:
     """Nodes with release 0.1.0 stop it, so all nodes do that until they are upgraded."""
     session.machine.use_level(level)
     reply = session.run("EVAL", "for i = 1, 15000 do redis.call('set', i, i) end return 1", 0)
-    assert reply == (too_much_work() if level < WORK_LEVEL else 1)
+    assert reply == (too_much_work() if level < 2 else 1)
 
 
 def test_a_transaction_can_run_as_many_scripts_as_in_release_0_1_0() -> None:
     """BullMQ adds a flow of jobs with one script for each job."""
     work_left = []
-    for level in (1, WORK_LEVEL):
+    for level in (1, 2):
         interpreter = Interpreter()
-        interpreter.like_0_1_0 = level < WORK_LEVEL
+        interpreter.compat = compat.at_level(level)
         assert run(interpreter, "for i = 1, 1000 do redis.pcall('get', 'k') end return 1") == 1
         work_left.append(interpreter.work_left)
     assert work_left[1] >= work_left[0]
 
 
 def test_a_script_that_calls_commands_for_ever_is_stopped(session: Session) -> None:
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     assert session.run("EVAL", "while true do redis.call('incr', 'k') end", 0) == too_much_work()
     assert session.run("EXISTS", "k") == 0
 
 
 @pytest.mark.parametrize("call", ["call", "pcall"])
 def test_a_script_whose_commands_do_too_much_work_changes_nothing(session: Session, call: str) -> None:
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     session.run("RPUSH", "list", *range(40_000))
     script = f"redis.call('set', 'k', 1) for i = 1, 3 do redis.{call}('lrange', 'list', 0, -1) end"
     assert session.run("EVAL", script, 0) == too_much_work()
@@ -307,7 +307,7 @@ def test_scripts_get_the_replies_of_release_0_1_0_while_a_node_may_have_it(sessi
             ReplyError("ERR", "Unknown Redis command called from script"),
         ),
     }
-    for level in (REPLIES_LEVEL - 1, REPLIES_LEVEL):
+    for level in (1, 2):
         session.machine.use_level(level)
         for call, replies in calls.items():
-            assert session.run("EVAL", f"return redis.pcall({call})", 0) == replies[level == REPLIES_LEVEL]
+            assert session.run("EVAL", f"return redis.pcall({call})", 0) == replies[level == 2]

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
-from respraft.engine.budget import REVISIONS_LEVEL, WORK_LEVEL
 from respraft.engine.definition import Args
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT
@@ -62,7 +61,7 @@ def run(
 entries = st.lists(st.lists(command, min_size=1, max_size=8), max_size=3)
 
 
-@given(entries, st.sampled_from([0, 3]), st.sampled_from([1, WORK_LEVEL, REVISIONS_LEVEL]))
+@given(entries, st.sampled_from([0, 3]), st.sampled_from([1, 2, 3]))
 def test_replies_and_state_do_not_depend_on_it(entries: list[list[Args]], database: int, level: int) -> None:
     replies, _, digest = run(entries, database, level, one_by_one=False)
     others, _, other_digest = run(entries, database, level, one_by_one=True)
@@ -75,7 +74,7 @@ def test_who_wants_all_effects_gets_them(entries: list[list[Args]]) -> None:
     assert outcome == run(entries, wanted=ALL_EFFECTS, one_by_one=True)
 
 
-@pytest.mark.parametrize("level", [1, WORK_LEVEL])
+@pytest.mark.parametrize("level", [1, 2])
 def test_the_entry_ends_behind_the_same_command(level: int) -> None:
     pairs = PAIR * 26_000
     [replies], _, _ = run([pairs], level=level, one_by_one=False)

@@ -6,7 +6,8 @@ from typing import Final
 
 import pytest
 
-from respraft.engine.acl import CATEGORIES, STORED_LEVEL, User, changed, load_user, stored_form
+from respraft import compat
+from respraft.engine.acl import CATEGORIES, User, changed, load_user, stored_form
 from respraft.engine.definition import Definition
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import RedisServer, reference
@@ -67,7 +68,7 @@ def test_made_up_rules_allow_what_redis_allows(redis: RedisServer, seed: int) ->
 def test_a_category_forbids_also_what_was_allowed_by_name(rules: str, line: str) -> None:
     assert not is_allowed(changed(User(b"x"), rules.encode().split(), known_only=True), line)
     # With a node of release 0.1.0 in the cluster, all nodes must allow what that node allows.
-    old = changed(User(b"x", level=1), rules.encode().split(), known_only=True)
+    old = changed(User(b"x", compat=compat.at_level(1)), rules.encode().split(), known_only=True)
     assert is_allowed(old, line)
 
 
@@ -89,7 +90,7 @@ def test_the_last_rule_about_any_spelling_of_a_raft_command_counts(seed: int) ->
             sign = "+" if name == "raft.node|add" else rng.choice("+-")
             rules.append(sign + name)
             text = stored_form(changed(user, [rules[-1].encode()], known_only=True))
-            user = load_user(b"x", text, level=STORED_LEVEL)
+            user = load_user(b"x", text, compat=compat.at_level(3))
             allowed = allowed | {*concerned[name]} if sign == "+" else allowed - {*concerned[name]}
         assert is_allowed(user, f"RAFT.{once}") == (once in allowed), rules
         for line in (add, remove, backup):

@@ -5,7 +5,7 @@
 
 import pytest
 
-from respraft.engine.acl import RULES_LEVEL, User, changed
+from respraft.engine.acl import User, changed
 from respraft.engine.acl_users import AS, attributed
 from respraft.engine.definition import Definition, keys_of
 from respraft.engine.key_specs import key_uses
@@ -92,7 +92,7 @@ def test_the_default_user_may_be_limited(keyspace: Keyspace) -> None:
 
 
 def test_reads_of_a_transaction_are_checked_although_it_came_before_the_rules(keyspace: Keyspace) -> None:
-    keyspace.machine.use_level(RULES_LEVEL)
+    keyspace.machine.use_level(2)
     assert keyspace.apply(words("SET secret x")) == OK
     set_user(keyspace, "default", "on nopass ~a* +@all")
     transaction = encode_transaction([words("GET secret"), words("SET a 1")], [0, 0])
@@ -105,7 +105,7 @@ def test_rules_mean_more_when_all_nodes_have_this_release(keyspace: Keyspace) ->
     set_user(keyspace, "alice", "on ~* +set")
     set_user(keyspace, "alice", "-@write")
     assert keyspace.apply(words("AS alice SET a x")) == OK
-    keyspace.machine.use_level(RULES_LEVEL)
+    keyspace.machine.use_level(2)
     set_user(keyspace, "alice", "-@write")
     assert DENIED in refusal(keyspace.apply(words("AS alice SET a x")))
 

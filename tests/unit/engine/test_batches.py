@@ -11,6 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import READ_BYTES_MAX
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.effect_types import KeyEffect
@@ -19,7 +20,6 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import INLINE_BYTES_MAX
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.payload import Body, parse_commands
 from respraft.resp.errors import wrong_type
 from respraft.resp.replies import RESP3, Reply, encode

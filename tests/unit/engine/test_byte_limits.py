@@ -12,7 +12,6 @@ from respraft import version
 from respraft.commands import list_handoff
 from respraft.commands.registry import lookup
 from respraft.engine import context, executor, sliced_reads
-from respraft.engine.budget import BYTES_LEVEL
 from respraft.engine.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
@@ -253,7 +252,7 @@ def node(store, monkeypatch):
 class Node:
     def __init__(self, store):
         self.machine = KeyspaceMachine(store, lookup=lookup, read_bytes_max=LIMIT // 8, rng=random.Random(0))
-        self.machine.use_level(BYTES_LEVEL)
+        self.machine.use_level(3)
         self.machine.want_effects(-1)
         self.index = 10_000
 
@@ -342,7 +341,7 @@ def test_a_limit_for_bytes_undoes_the_whole_transaction(node, line):
 
 
 def test_an_entry_of_an_earlier_level_replays_without_the_new_charges(node):
-    node.machine.use_level(BYTES_LEVEL - 1)
+    node.machine.use_level(2)
     assert len(node.run("RPOP list 200")) == MANY
     assert len(node.apply([words("LMOVE one_list one_list LEFT RIGHT")] * MANY)) == MANY
     assert is_too_big(node.read([words("SRANDMEMBER one_set -200")])[0]), "a read needs no level"

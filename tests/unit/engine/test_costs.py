@@ -5,7 +5,8 @@
 
 import pytest
 
-from respraft.engine.budget import TRANSACTION_WORK_MAX, WORK_LEVEL
+from respraft import compat
+from respraft.engine.budget import TRANSACTION_WORK_MAX
 from respraft.engine.costs import PENDING_ELEMENTS, spend_more
 from respraft.engine.definition import Args, defined
 from respraft.resp.errors import ReplyError
@@ -47,7 +48,7 @@ def test_a_transaction_counts_the_work_of_its_commands_from_a_feature_level_on()
     session = Session()
     lines = ["SET k 1"] + ["GEODIST none a b"] * 20_000
     assert session.transaction(*lines) == [OK, *[None] * 20_000]
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     reply = session.transaction("SET k 2", *lines)
     assert isinstance(reply, ReplyError) and "too much work" in reply.text
     assert session.run("GET", "k") == b"1"
@@ -55,7 +56,7 @@ def test_a_transaction_counts_the_work_of_its_commands_from_a_feature_level_on()
 
 def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scripts() -> None:
     session = Session()
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     number = TRANSACTION_WORK_MAX // PENDING_ELEMENTS + 1
     session.run("XGROUP", "CREATE", "stream", "group", "$", "MKSTREAM")
     for first in range(1, number, 500):
@@ -69,7 +70,7 @@ def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scrip
 
 def test_a_single_read_may_do_such_work_too() -> None:
     context = ContextSession().context
-    context.level, context.revision = WORK_LEVEL, 0
+    context.compat, context.revision = compat.at_level(2), 0
     context.begin(10)
     spend_more(context, 100)
     context.spend(10)
@@ -96,7 +97,7 @@ def test_a_script_and_its_commands_share_a_limit(script: str) -> None:
     work = """
         for i = 1, tonumber(ARGV[1]) do redis.pcall('SINTERCARD', 2, 'set', 'set') end
         for i = 1, tonumber(ARGV[2]) do end"""
-    session.machine.use_level(WORK_LEVEL)
+    session.machine.use_level(2)
     assert session.run("EVAL", script % work, 0, 22, 200_000) is None
     assert session.run("EVAL", script % work, 0, 10, 700_000) is None
     reply = session.run("EVAL", script % work, 0, 22, 700_000)

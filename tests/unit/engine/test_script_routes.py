@@ -7,7 +7,7 @@ import pytest
 from respraft.commands.functions import _encode, _Stored
 from respraft.engine import scripting
 from respraft.engine.acl import User
-from respraft.engine.scripting import SCRIPTS_LEVEL, WRITES
+from respraft.engine.scripting import WRITES
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, FlatMap
 from tests.unit.engine.test_multi import NOON, Session
@@ -20,7 +20,7 @@ DENIED = "The user executing the script can't run this command or subcommand"
 @pytest.fixture
 def session() -> Session:
     session = Session()
-    session.machine.use_level(SCRIPTS_LEVEL)
+    session.machine.use_level(3)
     return session
 
 
@@ -102,7 +102,7 @@ def test_scripts_of_one_entry_or_transaction_get_different_random_numbers(sessio
 
 def test_entries_of_level_2_keep_their_random_numbers() -> None:
     session = Session()
-    session.machine.use_level(SCRIPTS_LEVEL - 1)
+    session.machine.use_level(2)
     assert [session.run("EVAL", "return math.random(1000000)", 0) for _ in range(2)] == [932837, 865674]
 
 
@@ -154,7 +154,7 @@ def test_acl_check_cmd_knows_commands_that_a_script_cannot_run(
 
 def test_entries_of_level_2_select_without_the_acl() -> None:
     session = Session()
-    session.machine.use_level(SCRIPTS_LEVEL - 1)
+    session.machine.use_level(2)
     assert _as_tenant(session, "+@all -select", "EVAL", "return redis.call('select', 5)", "0") == OK
 
 

@@ -9,13 +9,7 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.acl_users import AS
-from respraft.engine.budget import (
-    COMMAND_BYTES_MAX,
-    READ_BYTES_MAX,
-    READ_WORK_MAX,
-    WORK_LEVEL,
-    WRITE_WORK_MAX,
-)
+from respraft.engine.budget import COMMAND_BYTES_MAX, READ_BYTES_MAX, READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.context import Context
 from respraft.engine.definition import ALL, FIRST, Definition, Kind
 from respraft.engine.state_machine import (
@@ -264,7 +258,7 @@ def test_commands_by_columns_do_what_they_do_one_by_one(name: bytes) -> None:
 
 @pytest.mark.parametrize("user", [[], [AS, b"alice"]])
 def test_subcommands_by_columns_may_differ(node: Node, user: list[bytes]) -> None:
-    node.machine.use_level(WORK_LEVEL)
+    node.machine.use_level(2)
     node.apply("XADD s 1-1 a b", "ACL SETUSER alice -@all on ~* +@all")
     rows = [[*user, *words(f"XGROUP {line}")] for line in ("CREATE s g 0", "SETID s g 1-1", "SETID s h 1-1")]
     columns = Columns(rows[0][0], [list(column) for column in zip(*rows, strict=True)][1:])

@@ -5,15 +5,8 @@ from typing import Final
 
 import pytest
 
-from respraft.engine.acl import (
-    RULES_LEVEL,
-    STORED_LEVEL,
-    User,
-    changed,
-    is_normal,
-    load_user,
-    stored_form,
-)
+from respraft import compat
+from respraft.engine.acl import User, changed, is_normal, load_user, stored_form
 from respraft.engine.definition import Definition
 from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError
@@ -79,7 +72,7 @@ def at_level(level: int) -> Keyspace:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_made_up_rules_are_refused_or_loaded_as_they_were_meant(seed: int) -> None:
-    rng, keyspace, stored = Random(seed), at_level(STORED_LEVEL), 0
+    rng, keyspace, stored = Random(seed), at_level(3), 0
     for number in range(400):
         name, words = b"%d%b" % (number, odd_word(rng)), [odd_word(rng) for _ in range(3)]
         rules = made_up_rules(rng, words, (*INJECTED, *ODD))
@@ -100,7 +93,7 @@ def test_made_up_rules_are_refused_or_loaded_as_they_were_meant(seed: int) -> No
     assert keyspace.machine.users.unreadable == []
 
 
-@pytest.mark.parametrize("level", [1, RULES_LEVEL])
+@pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("seed", range(4))
 def test_what_an_earlier_release_has_damaged_grants_no_more_than_was_meant(seed: int, level: int) -> None:
     rng, damaged = Random(seed), 0
@@ -108,11 +101,11 @@ def test_what_an_earlier_release_has_damaged_grants_no_more_than_was_meant(seed:
         words = [word for word in (odd_word(rng) for _ in range(4)) if word.isascii()] or [b"a"]
         rules = made_up_rules(rng, words, (*INJECTED, b" 1"))
         try:
-            meant = changed(User(b"x", level=level), rules, known_only=False)
+            meant = changed(User(b"x", compat=compat.at_level(level)), rules, known_only=False)
         except ReplyError:
             continue
         text = meant.text()
-        for loaded in (load_user(b"x", text, level=each) for each in (level, STORED_LEVEL)):
+        for loaded in (load_user(b"x", text, compat=compat.at_level(each)) for each in (level, 3)):
             if loaded.unreadable:
                 damaged += 1
                 assert not is_normal(text)
@@ -130,16 +123,16 @@ def test_what_an_earlier_release_has_damaged_grants_no_more_than_was_meant(seed:
 )
 def test_unusual_rules_are_stored(rules: str) -> None:
     user = changed(User(b"x"), rules.encode("latin-1").split(), known_only=True)
-    assert load_user(b"x", stored_form(user), level=STORED_LEVEL).text() == user.text()
+    assert load_user(b"x", stored_form(user), compat=compat.at_level(3)).text() == user.text()
 
 
 @pytest.mark.parametrize(
     "rule", [b"+select|0 1", b"+select|0 +get", b"+select|0\n", b"+get|\0", b"(+get|\0)"]
 )
-@pytest.mark.parametrize("level", [1, RULES_LEVEL, STORED_LEVEL])
+@pytest.mark.parametrize("level", [1, 2, 3])
 def test_a_client_cannot_send_a_first_argument_with_white_space(rule: bytes, level: int) -> None:
     with pytest.raises(ReplyError, match="can't contain spaces"):
-        changed(User(b"x", level=level), [rule], known_only=True)
+        changed(User(b"x", compat=compat.at_level(level)), [rule], known_only=True)
 
 
 @pytest.mark.parametrize(
@@ -157,9 +150,9 @@ def test_a_client_cannot_send_a_first_argument_with_white_space(rule: bytes, lev
 def test_an_unreadable_user_keeps_what_is_certain_until_it_is_repaired(
     rules: list[bytes], kept: bytes
 ) -> None:
-    keyspace = at_level(RULES_LEVEL)
+    keyspace = at_level(2)
     assert set_user(keyspace, b"x", b"on", b">secret", b"~*", *rules) == OK
-    keyspace.machine.use_level(STORED_LEVEL)
+    keyspace.machine.use_level(3)
     users = keyspace.machine.users
     assert users.unreadable == [b"x"]
     assert users[b"x"].text().endswith(b" ~* resetchannels " + kept)
@@ -170,19 +163,19 @@ def test_an_unreadable_user_keeps_what_is_certain_until_it_is_repaired(
 
 
 def test_writes_that_older_nodes_have_acknowledged_for_an_unreadable_default_user_replay() -> None:
-    keyspace = at_level(RULES_LEVEL)
+    keyspace = at_level(2)
     rules = (b"on", b"nopass", b"~*", b"+@all", b"-set", b"-select", b"+select|0 1")
     assert set_user(keyspace, b"default", *rules) == OK
     assert keyspace.apply([b"SET", b"a", b"1"]) == OK
     assert keyspace.apply(encode_transaction([[b"SET", b"a", b"2"]], [0])) == [OK]
     assert "cannot be loaded" in set_user(keyspace, b"default", b"reset").text, "older nodes fail, too"
-    keyspace.machine.use_level(STORED_LEVEL)
+    keyspace.machine.use_level(3)
     assert keyspace.apply([b"SET", b"a", b"3"]).code == "NOPERM"
     assert keyspace.apply([b"INCR", b"a"]) == 3
 
 
 def test_acl_load_stores_nothing_if_one_user_cannot_be_loaded() -> None:
-    keyspace = at_level(STORED_LEVEL)
+    keyspace = at_level(3)
     assert set_user(keyspace, b"old", b"on") == OK
     good = User(b"").text()
     assert "'b' cannot be loaded" in keyspace.apply([b"ACL", b"LOAD", b"a", good, b"b", good + b" 1"]).text

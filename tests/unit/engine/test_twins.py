@@ -11,7 +11,6 @@ from respraft.commands import list_handoff
 from respraft.commands.registry import lookup
 from respraft.engine import context, executor
 from respraft.engine.batch import by_columns
-from respraft.engine.budget import BYTES_LEVEL
 from respraft.engine.definition import Kind
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction
@@ -102,7 +101,7 @@ class Twin:
         if rng is not None:
             sizes = {name: rng.choice([0, 5000, 100_000]) for name in ("read_bytes_max", "changed_bytes_max")}
         self.machine = KeyspaceMachine(self.store, lookup=lookup, rng=random.Random(0), **sizes)
-        self.machine.use_level(BYTES_LEVEL)
+        self.machine.use_level(3)
 
     def apply(self, index, time_ms, commands, database):
         """Return the replies of the writes, and what the entry has been charged."""

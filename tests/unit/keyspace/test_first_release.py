@@ -8,7 +8,7 @@ import pytest
 from respraft.commands.registry import KEYSPACE
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import first_release
-from respraft.keyspace.first_release import CONVERSION_LEVEL, prepare
+from respraft.keyspace.first_release import prepare
 from respraft.keyspace.record import EXPIRY, RECORDS, VALUES, index_rows, reference_of
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_interface import END, KEY_OF_CONVERSION
@@ -79,11 +79,11 @@ def test_converted_values_and_index_entries_are_those_that_the_records_name(old:
 def test_without_the_mark_old_rows_wait_for_the_feature_level(old: Rows) -> None:
     store = Watched(old)
     machine = KeyspaceMachine(store, lookup=KEYSPACE.lookup)
-    machine.use_level(CONVERSION_LEVEL - 1)
+    machine.use_level(2)
     assert run(machine, b"GETEX flushed:ttl:4096") == [b""]
     assert store.rows() == old
-    machine.use_level(CONVERSION_LEVEL)
-    machine.commit({b"level": b"%d" % CONVERSION_LEVEL})
+    machine.use_level(3)
+    machine.commit({b"level": b"%d" % 3})
     assert run(machine, b"GETEX flushed:ttl:4096") == [text(-4096, 4096)]
     # The level is never durable without the mark, unless the conversion is complete.
     crashed = Watched(store.after_writes[0])

@@ -14,6 +14,7 @@ import subprocess
 import sys
 from typing import NamedTuple
 
+from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import SetReply
@@ -111,7 +112,7 @@ class Case(NamedTuple):
     seed: int
     code: str
     knob: int
-    like_0_2_0: bool
+    level: int
 
 
 def generate(seed: int) -> tuple[str, Pressure]:
@@ -133,7 +134,7 @@ def _with_numbers(statement: str, draw: random.Random) -> str:
 def outcome(interpreter: Interpreter, case: Case) -> tuple[str, int, str]:
     """Run a case. Return its reply, its cost, and what it has written."""
     host = FakeHost(**REPLIES)
-    interpreter.like_0_2_0, interpreter.work_left = case.like_0_2_0, COMMAND_WORK_MAX
+    interpreter.compat, interpreter.work_left = compat.at_level(case.level), COMMAND_WORK_MAX
     script = interpreter.compile(case.code.encode())
     try:
         reply = interpreter.run(script, [b"%d" % case.knob], 0, host, case.seed)
@@ -145,7 +146,7 @@ def outcome(interpreter: Interpreter, case: Case) -> tuple[str, int, str]:
 
 def _cases_at_the_limit(interpreter: Interpreter, seed: int) -> list[Case]:
     code, pressure = generate(seed)
-    first = Case(seed, code, pressure.low, like_0_2_0=seed // len(PRESSURES) % 3 == 0)
+    first = Case(seed, code, pressure.low, level=3 if seed // len(PRESSURES) % 3 else 2)
     easy = outcome(interpreter, first)[0]
     low, high = pressure.low, pressure.high
     while high - low > 1:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.engine.scripting import SCRIPTS_LEVEL
+from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, NEW_STATE_UNITS, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from tests.unit.engine.test_multi import Session
@@ -37,10 +37,10 @@ def test_slow_work_without_a_result_is_charged(before: str, slow: str) -> None:
     assert _cost(interpreter, before + slow) - _cost(interpreter, before) > 3000
 
 
-@pytest.mark.parametrize("like_0_2_0", [False, True])
-def test_a_list_with_a_metatable_is_sorted(like_0_2_0: bool) -> None:
+@pytest.mark.parametrize("level", [3, 2])
+def test_a_list_with_a_metatable_is_sorted(level: int) -> None:
     interpreter = Interpreter()
-    interpreter.like_0_2_0 = like_0_2_0
+    interpreter.compat = compat.at_level(level)
     script = LIST % ("setmetatable({}, {__index = error})", "i * 7 % 3000") + "table.sort(t) return t"
     assert run(interpreter, script) == list(range(3000))
 
@@ -51,7 +51,7 @@ def test_a_list_with_a_metatable_is_sorted(like_0_2_0: bool) -> None:
 def test_a_run_that_ends_its_lua_state_pays_for_a_new_one(script: str) -> None:
     interpreter = Interpreter()
     cost = _cost(interpreter, script)
-    interpreter.like_0_2_0 = True
+    interpreter.compat = compat.at_level(2)
     assert _cost(interpreter, script) < NEW_STATE_UNITS <= cost
 
 
@@ -63,7 +63,7 @@ def test_a_run_costs_the_same_on_a_node_that_begins_it_again_for_lack_of_memory(
 
 def test_a_long_name_of_a_command_is_charged() -> None:
     session = Session()
-    session.machine.use_level(SCRIPTS_LEVEL)
+    session.machine.use_level(3)
     reply = session.run("EVAL", TEXT + "for i = 1, 100 do pcall(redis.call, s, 'key') end", 0)
     assert isinstance(reply, ReplyError)
     assert "too much work" in reply.text
@@ -79,5 +79,5 @@ def test_a_loop_that_dumps_a_long_function_ends() -> None:
 def test_dump_answers_as_in_release_0_2_0(argument: str) -> None:
     interpreter, script = Interpreter(), f"return string.dump({argument})"
     reply = run(interpreter, script)
-    interpreter.like_0_2_0 = True
+    interpreter.compat = compat.at_level(2)
     assert run(interpreter, script) == reply

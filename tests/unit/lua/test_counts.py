@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter
 from tests.unit.lua.host import FakeHost, run
 
@@ -11,7 +12,7 @@ LINES = Path(__file__).with_name("counts.txt").read_text(encoding="utf-8").split
 COUNTS = [line.split(" --> ") for line in LINES if not line.startswith("#")]
 
 INTERPRETER = Interpreter()
-INTERPRETER.like_0_2_0 = True
+INTERPRETER.compat = compat.at_level(2)
 
 
 @pytest.mark.parametrize(("body", "counts"), COUNTS, ids=[body for body, _ in COUNTS])

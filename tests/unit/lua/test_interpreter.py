@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from respraft import compat
 from respraft.lua.interpreter import Interpreter
 from respraft.lua.strings import hash_short
 from respraft.resp.errors import ReplyError
@@ -60,7 +61,7 @@ def test_results_become_replies(script: str, reply: Reply) -> None:
 
 def test_a_big_number_is_a_decimal_among_nodes_with_release_0_1_0() -> None:
     interpreter = Interpreter()
-    interpreter.like_0_1_0 = True
+    interpreter.compat = compat.at_level(1)
     assert run(interpreter, "return {{big_number = '12'}}") == [Decimal(b"12")]
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from tests.unit.lua.host import FakeHost, run
@@ -93,7 +94,7 @@ KEYS = "local keys = {} for key in pairs(t) do keys[#keys + 1] = tostring(key) e
 FILL = "for name in ('abcdefghij'):gmatch('.') do t[name] = 1 end "
 
 
-@pytest.mark.parametrize("like_0_2_0", [False, True])
+@pytest.mark.parametrize("level", [3, 2])
 @pytest.mark.parametrize(
     "script",
     [
@@ -117,15 +118,15 @@ FILL = "for name in ('abcdefghij'):gmatch('.') do t[name] = 1 end "
         "all[i] = #t end return all",
     ],
 )
-def test_a_table_that_had_an_object_as_a_key_is_the_same_in_each_run(script: str, like_0_2_0: bool) -> None:
+def test_a_table_that_had_an_object_as_a_key_is_the_same_in_each_run(script: str, level: int) -> None:
     interpreter = Interpreter()
-    interpreter.like_0_2_0 = like_0_2_0
+    interpreter.compat = compat.at_level(level)
     outcomes = [(run(interpreter, script), interpreter.work_left) for _ in range(20)]
     assert not isinstance(outcomes[0][0], ReplyError)
     assert outcomes == outcomes[:1] * 20
 
 
-@pytest.mark.parametrize("like_0_2_0", [False, True])
+@pytest.mark.parametrize("level", [3, 2])
 @pytest.mark.parametrize(
     ("script", "reply"),
     [
@@ -149,9 +150,9 @@ def test_a_table_that_had_an_object_as_a_key_is_the_same_in_each_run(script: str
         ("local t = {} for i = 1, 60000 do local k = {} if not t[k] then t[k] = true end end", None),
     ],
 )  # fmt: skip
-def test_objects_work_as_keys(script: str, reply: object, like_0_2_0: bool) -> None:
+def test_objects_work_as_keys(script: str, reply: object, level: int) -> None:
     interpreter = Interpreter()
-    interpreter.like_0_2_0 = like_0_2_0
+    interpreter.compat = compat.at_level(level)
     assert run(interpreter, script) == reply
 
 
@@ -164,15 +165,15 @@ def test_a_script_can_go_through_objects_as_keys_unless_a_node_may_have_release_
     """
     interpreter = Interpreter()
     assert run(interpreter, script) == [385, 1, [4], 5]
-    interpreter.like_0_2_0 = True
+    interpreter.compat = compat.at_level(2)
     assert "a table with a table as a key has another order on each node" in run(interpreter, script).text
 
 
-@pytest.mark.parametrize("like_0_2_0", [False, True])
-def test_a_loop_ends_even_if_it_loses_all_ticks(like_0_2_0: bool) -> None:
+@pytest.mark.parametrize("level", [3, 2])
+def test_a_loop_ends_even_if_it_loses_all_ticks(level: int) -> None:
     """Some of these loops have each tick between reading and writing the count."""
     interpreter = Interpreter(Limits(work=10_000))
-    interpreter.like_0_2_0 = like_0_2_0
+    interpreter.compat = compat.at_level(level)
     for before in range(34):
         script = (
             "local t, k, x = {}, 'k' " + "x = 1 " * before + "for i = 1, 1e15 do t[k] = 1 " + "x = 1 " * 15

@@ -7,7 +7,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from respraft.engine.budget import REVISIONS_LEVEL
 from respraft.engine.effects import PLACE_BITS
 from respraft.engine.multi import Watched, encode_transaction
 from respraft.resp.replies import NULL_ARRAY, OK
@@ -44,7 +43,7 @@ class Watcher:
         return self._watch.changed or self._keyspace.apply(command) is NULL_ARRAY
 
 
-def new_keyspace(level: int = REVISIONS_LEVEL) -> Keyspace:
+def new_keyspace(level: int = 3) -> Keyspace:
     keyspace = Keyspace(now_ms=int(time.time() * 1000))
     keyspace.machine.use_level(level)
     return keyspace
@@ -225,7 +224,7 @@ def test_a_swapdb_that_is_undone_changes_no_revision() -> None:
 
 
 def test_entries_of_level_2_keep_their_results() -> None:
-    keyspace = new_keyspace(REVISIONS_LEVEL - 1)
+    keyspace = new_keyspace(2)
     transaction(keyspace, [(0, "SET k blue"), (1, "SET k green"), (1, "HSET h f 1 g 2")])
     keyspace("HPEXPIRE h 10 FIELDS 1 f", 1)
     revisions = [keyspace("RAFT.REVISION k"), keyspace("RAFT.REVISION h", 1)]

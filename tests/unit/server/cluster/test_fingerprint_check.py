@@ -5,10 +5,10 @@ from functools import partial
 
 import pytest
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.multi import encode_transaction
 from respraft.lua.interpreter import Limits
 from respraft.replica import applier
-from respraft.replica.feature_level import FEATURE_LEVEL
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.resp.replies import RESP3, encode
 from respraft.server.cluster.fingerprint_check import PATIENCE_S, FingerprintCheck

@@ -1,0 +1,103 @@
+"""What each feature level changes. Other code asks for a switch, and never for a level or a release.
+
+All nodes must get the same result from a log entry, whichever release they run, and so must a node that
+replays the entry later. So each change of a reply, a charge or a stored row has a switch here, which is on
+from the feature level of the release that brings it. `replica/feature_level.py` raises the level of a
+cluster. A switch stays as long as an entry of a lower level can be replayed.
+
+    level   release
+    0       the entries of commit e3e9476, which has no levels
+    1       0.1.0. A new cluster begins here
+    2       0.2.0
+    3       0.3.0
+
+The rows of e3e9476 need a conversion, not a switch: see `keyspace/first_release.py`.
+"""
+
+from typing import Final
+
+FEATURE_LEVEL: Final = 3
+"""The highest level that this release supports. A release with a new switch, command, peer message or row
+format needs a level that no earlier release has."""
+
+
+class Compat:
+    """The switches of one feature level. Get one from `at_level`."""
+
+    def __init__(self, level: int) -> None:
+        self.level: Final = level
+
+        self.replays_first_release: Final = level == 0
+        """Entries run the string commands of e3e9476 (`commands/first_release.py`)."""
+
+        # Level 2.
+
+        self.charges_weights: Final = level >= 2
+        """The weights of `engine/costs.py` and of each `Definition` count as work."""
+        self.large_transactions: Final = level >= 2
+        """A transaction has a higher limit for work than a single command."""
+        self.scripts_share_work: Final = level >= 2
+        """Each call raises a script's limit for instructions, and the work of its commands counts there."""
+        self.retries_late_out_of_memory: Final = level >= 2
+        """A script whose memory ends while its error is described runs again, with the full limit."""
+        self.redis_edge_replies: Final = level >= 2
+        """Replies as in Redis to a repeated option of GEOSEARCH and, in scripts, to SORT of a set, to a
+        forbidden command and to a big number."""
+        self.batches_keep_subcommands: Final = level >= 2
+        """Each command of a uniform entry runs its own subcommand, not that of the first."""
+        self.acl_category_overrides: Final = level >= 2
+        """An ACL rule for a category overrides earlier rules for single commands."""
+        self.acl_checks_reads_in_multi: Final = level >= 2
+        """All reads of a transaction are checked against the ACL when it is applied."""
+        self.replicates_notification_setting: Final = level >= 2
+        """`notify-keyspace-events` is a setting of the whole cluster."""
+        self.fans_out_client_commands: Final = level >= 2
+        """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
+
+        # Level 3.
+
+        self.charges_rows: Final = level >= 3
+        """Writes pay for the bytes of their rows and replies, and a scan for keys pays for expired ones only
+        if there are some."""
+        self.trims_lists_in_place: Final = level >= 3
+        """LTRIM of a few elements changes only the chunks at the ends."""
+        self.exact_revisions: Final = level >= 3
+        """SWAPDB, APPEND of nothing and an expired hash field change a key's revision at once. Deletions are
+        recorded for WATCH (`keyspace/removals.py`)."""
+        self.acl_normal_form: Final = level >= 3
+        """Only ACL rules in their normal form are stored and loaded. A first argument may have any byte, and
+        a rule holds for both spellings of a RAFT command."""
+        self.acl_checks_all_script_calls: Final = level >= 3
+        """ACL rules hold for SELECT and TIME in scripts, and `redis.acl_check_cmd` knows local commands."""
+        self.seeds_each_script: Final = level >= 3
+        """Each script of a transaction has its own random numbers."""
+        self.charges_script_overhead: Final = level >= 3
+        """Scripts pay for errors, long names and patterns, sorting with metatables, a new Lua state, and
+        loading a library."""
+        self.orders_object_keys: Final = level >= 3
+        """A script can iterate over a table that has tables or functions as keys."""
+        self.fingerprints: Final = level >= 3
+        """The state contains a fingerprint (`replica/fingerprints.py`)."""
+        self.converts_old_rows: Final = level >= 3
+        """No state has rows of e3e9476, unless it is marked for their conversion."""
+
+    def for_acl_file(self) -> "Compat":
+        """Return the switches for parsing an ACL file, whose rules always have the order of Redis."""
+        return at_level(max(self.level, 2))
+
+
+_LEVELS: Final = tuple([Compat(level) for level in range(FEATURE_LEVEL + 1)])
+
+FIRST_RELEASE: Final = _LEVELS[0]
+NEW_CLUSTER: Final = _LEVELS[1]
+CURRENT: Final = _LEVELS[FEATURE_LEVEL]
+
+
+def at_level(level: int) -> Compat:
+    """Return the switches of a feature level. This release knows none beyond its own."""
+    return _LEVELS[min(level, FEATURE_LEVEL)]
+
+
+def is_first_release_configuration(payload: bytes | None) -> bool:
+    """Tell whether e3e9476 has written a cluster configuration: as a MessagePack array of six fields."""
+    return payload is not None and payload.startswith(b"\x96")
