@@ -6,7 +6,7 @@ must not contain a key, an address or the text of an error. The help text says h
 Counters of commands are raised once for each batch. Gauges are only set when somebody asks for the metrics:
 add a function that sets them to `before_render`.
 
-    from respraft import metrics
+    from respraft.server.stats import metrics
     metrics.before_render.append(lambda: metrics.COMMIT_INDEX.set(node.commit_index))
     metrics.PROPOSALS_COMMITTED.inc()
 

@@ -49,7 +49,7 @@ http.server.HTTPServer(parse_address(config.http.listen), Ready).serve_forever()
 LAUNCH = """
 import sys
 from pathlib import Path
-from respraft import launcher
+from respraft.cli import cluster as launcher
 from respraft.config import ConfigError
 try:
     plan = launcher.Plan(nodes=int(sys.argv[1]), port=int(sys.argv[2]), directory=Path(sys.argv[3]))
