@@ -19,7 +19,7 @@ def test_an_outage_without_an_end_is_an_error() -> None:
         longest_gap([9.8, 9.9], 10.0)
 
 
-def test_the_table() -> None:
+def test_the_table_shows_the_outages() -> None:
     assert table({"kill -9": [1.0, 3.0, 200.0], "SIGTERM": []}).splitlines()[2:] == [
         "| kill -9 | 3 | 3 | 200 | 200 |"
     ]

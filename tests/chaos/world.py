@@ -1,4 +1,4 @@
-"""One cluster under attack: its processes and who hurts which of them, its members, the network between."""
+"""One cluster under faults: its processes and the fault that holds each, its members and its network."""
 
 import contextlib
 import itertools
@@ -36,7 +36,7 @@ ASK_S: Final = 20.0
 REPAIR_S: Final = 10.0
 START_S: Final = 30.0
 END_S: Final = 20.0
-"""A node that is asked to stop hands over, finishes, flushes and is gone by then."""
+"""A node that is asked to stop transfers leadership, finishes, flushes and is gone by then."""
 
 
 @dataclass(frozen=True, slots=True)

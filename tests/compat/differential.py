@@ -1,7 +1,7 @@
-"""Compare made-up commands with Redis for a long time: `make differential MINUTES=60`.
+"""Compare randomly generated commands with Redis for a long time: `make differential MINUTES=60`.
 
-Each round runs the differential tests of all families with a new seed. The first difference ends the run, and
-the command that repeats its round is printed.
+Each round runs the differential tests of all command groups with a new seed. The first difference ends the
+run, and the command that repeats its round is printed.
 """
 
 import argparse
@@ -14,7 +14,7 @@ from typing import Final
 
 from tests.conftest import NEW_SEEDS
 
-TESTS: Final = ("tests/unit/commands", "tests/unit/lua", "tests/integration/test_wire.py", "-k", "made_up")
+TESTS: Final = ("tests/unit/commands", "tests/unit/lua", "tests/integration/test_wire.py", "-m", "hypothesis")
 SEEDS: Final = 1 << 32
 
 

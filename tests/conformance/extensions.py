@@ -1,4 +1,4 @@
-"""What the dissertation adds to the paper: pre-vote, handing over leadership, and reads without log entries.
+"""What the dissertation adds to the paper: pre-vote, leadership transfer, and reads without log entries.
 
 None of these changes a log, a vote or a commit index. They limit when the actions of `model.py` happen.
 """

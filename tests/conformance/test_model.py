@@ -122,6 +122,7 @@ def test_a_late_pre_vote_of_an_earlier_term_does_not_end_the_present_round() -> 
     server.current_term, campaign = 7, extensions.Campaign(0)
     for term, sender in ((8, 2), (7, 3), (8, 3)):
         extensions.handle_pre_vote(server, campaign, term, sender)
+    assert (campaign.term, campaign.granted) == (8, {2, 3})
     extensions.pre_vote_succeeds(server, campaign)
 
 

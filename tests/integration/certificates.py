@@ -10,7 +10,7 @@ from tests.integration.ports import LOOPBACK
 
 
 class Files:
-    """An authority, and the files that nodes and clients need."""
+    """A certificate authority (CA), and the files that nodes and clients need."""
 
     def __init__(self, directory: Path) -> None:
         self.authority = trustme.CA()

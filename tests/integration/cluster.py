@@ -1,4 +1,4 @@
-"""A cluster of real `respraft server` processes on loopback, with handles to hurt them.
+"""A cluster of real `respraft server` processes on loopback, which a test can kill, pause and restart.
 
 Nodes are numbered from 1, as their ids. Each has a directory of its own under the cluster's, holding
 `respraft.toml`, `data/` and `output.txt` (what it printed, over all of its lives). Ports stay the same over
@@ -40,11 +40,11 @@ Settings = Mapping[str, Mapping[str, int | str]]
 """Configuration keys over the defaults: section, key, value."""
 
 PATIENT: Final[Settings] = {"client": {"park_ms": 20_000, "request_timeout_ms": 25_000}}
-"""For clients to whom no pause is to be an error, however long elections take on a busy machine."""
+"""Clients get no error during an election, even if it takes long on a busy host."""
 
 STEADY: Final[Settings] = {"raft": {"election_timeout_ms": 30_000}}
-"""Who leads goes on leading, also where a machine stands still for a second: only its end or a command ends
-that. Whoever waits for a timer instead waits for longer than clients that are PATIENT."""
+"""The leader stays, even if the host stalls for a second. Only its end or a command starts an election. The
+election timeout is longer than PATIENT clients wait."""
 
 
 @dataclass(slots=True)
@@ -270,7 +270,7 @@ class Cluster:
     # Views.
 
     def pid(self, node_id: int) -> int:
-        """Return the pid of a living node; raises AssertionError with its last words otherwise."""
+        """Return the pid of a living node; raises AssertionError with its output otherwise."""
         node = self.nodes[node_id]
         assert node.process is not None and node.alive, f"node {node_id} is dead:\n{self.log_text(node_id)}"
         return node.process.pid

@@ -10,7 +10,7 @@ from tests.integration.cluster import PATIENT, STEADY, Cluster, ClusterFactory, 
 
 HERE: Final = Path(__file__).parent
 
-_LAST_WORDS: Final = 4000
+_OUTPUT_SHOWN: Final = 4000
 """Characters of each node's output that a failure shows."""
 
 
@@ -25,12 +25,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add the nodes' last words to the report of a failure."""
+    """Add the nodes' last output to the report of a failure."""
     report = yield
     if report.failed and isinstance(item, pytest.Function):
         for cluster in _clusters(item.funcargs):
             for node_id in cluster.nodes:
-                report.sections.append((f"node {node_id}", cluster.log_text(node_id)[-_LAST_WORDS:]))
+                report.sections.append((f"node {node_id}", cluster.log_text(node_id)[-_OUTPUT_SHOWN:]))
     return report
 
 
@@ -52,15 +52,15 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def steady_cluster(make_cluster: ClusterFactory) -> Cluster:
-    """Three ready nodes, of which one goes on leading."""
+    """Three ready nodes, whose leader stays."""
     return make_cluster(settings=STEADY).start()
 
 
 @pytest.fixture(scope="module")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three ready nodes for all tests of a module: for tests that hurt nobody, with keys of their own.
+    """Three ready nodes for all tests of a module: for tests that cause no faults and use their own keys.
 
-    One of them goes on leading, whatever else this machine is doing.
+    The leader stays, however busy the host is.
     """
     with Cluster(tmp_path_factory.mktemp("shared"), settings=merged(PATIENT, STEADY)) as cluster:
         yield cluster.start()

@@ -58,7 +58,7 @@ def plain_client(cluster: Cluster, node_id: int = 1, database: int = 0) -> redis
 
 
 def contents(cluster: Cluster, node_id: int = 1) -> dict[str, list[Any]]:
-    """Return type, deadline and value of every key, by database and key."""
+    """Return type, expire time and value of every key, by database and key."""
     found = {}
     for database in range(16):
         with plain_client(cluster, node_id, database) as client:
@@ -86,8 +86,8 @@ def _value(client: redis.Redis, key: bytes, kind: bytes) -> Any:
         return sorted(value)
     if kind == b"hash":
         fields = value[::2]
-        deadlines = ask("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
-        return sorted(zip(fields, value[1::2], deadlines, strict=True))
+        expire_times = ask("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
+        return sorted(zip(fields, value[1::2], expire_times, strict=True))
     if kind == b"stream":
         groups = ask("XINFO", "GROUPS", key)
         return value, groups, [ask("XPENDING", key, group[1]) for group in groups]

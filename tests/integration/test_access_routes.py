@@ -51,7 +51,7 @@ def clients(shared_cluster: Cluster) -> Iterator[tuple[Client, Client]]:
 
 
 def spellings(definition: Definition) -> list[list[bytes]]:
-    """Return calls of a command with the least number of words."""
+    """Return calls of a command with the least number of arguments."""
     name = definition.name.split(b"|")
     arguments = [b"1"] * (definition.args_min - len(name))
     names = [name, [word.lower() for word in name], [word.title() for word in name]]

@@ -34,7 +34,7 @@ def test_an_alert_names_a_node_that_does_not_answer(cluster: Cluster, tmp_path: 
         eventually(lambda: monitor.firing("RespraftQuorumLost") == {""})
 
 
-def test_an_alert_names_a_node_that_stands_still_again_and_again(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_alert_names_a_node_that_stalls_again_and_again(cluster: Cluster, tmp_path: Path) -> None:
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         freezing = cluster.leader()
         for _ in range(3):
@@ -47,7 +47,9 @@ def test_an_alert_names_a_node_that_stands_still_again_and_again(cluster: Cluste
         eventually(lambda: monitor.firing("RespraftNodeFreezes") == {address(cluster, freezing)})
 
 
-def test_alerts_tell_what_clients_do_to_a_cluster(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+def test_alerts_fire_for_a_large_collection_and_a_slow_script(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
     cluster = make_cluster(settings={"client": {"large_collection_elements": 1000}}).start()
     with prometheus(cluster, tmp_path / "prometheus") as monitor, cluster.client(1) as client:
 

@@ -71,7 +71,7 @@ def launched(directory: Path, port: int) -> Iterator[Launcher]:
 
 
 @pytest.mark.requires_tool("redis-cli")
-def test_a_newcomer_tries_the_cluster(tmp_path: Path) -> None:
+def test_a_launched_cluster_survives_a_kill_and_keeps_its_data_over_a_restart(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     port = free_base(hundred + place for hundred in (0, 100, 200) for place in range(3))
     with launched(directory, port) as launcher:

@@ -44,7 +44,7 @@ def test_a_node_with_wrong_data_gets_that_of_the_leader(make_cluster: ClusterFac
     assert not (cluster.nodes[victim].data / "wrong-state").exists()
 
 
-def test_a_leader_with_wrong_data_hands_over_first(make_cluster: ClusterFactory) -> None:
+def test_a_leader_with_wrong_data_transfers_leadership_first(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=NEVER).start()
     victim = cluster.followers()[0]
     with cluster.client(victim) as client:

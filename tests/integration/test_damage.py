@@ -30,7 +30,7 @@ def test_a_flipped_byte_in_the_log_is_refused(cluster: Cluster) -> None:
     assert str(damaged.parent) in words, "it says where"
     assert "Traceback" not in words
     assert "respraft repair --rejoin" in words, "it says what to do"
-    # Nothing was changed: it is refused again, with the same words.
+    # Nothing was changed: it is refused again, with the same message.
     cluster.launch(victim)
     assert cluster.wait(victim) > 0
     _check_that_the_others_go_on(cluster, victim)

@@ -151,7 +151,7 @@ def test_any_redis_client_plays_on_the_leaderboard(board: list[Any]) -> None:
     assert pipeline.execute() == [*range(1, 101), [[b"eve", 100]]]
 
 
-def test_its_refusals_are_error_replies_and_change_nothing(board: list[Any]) -> None:
+def test_refusals_of_the_leaderboard_are_error_replies_and_change_nothing(board: list[Any]) -> None:
     for client in board:
         for arguments, text in (
             (("BOARD.ADD", "chess", "ada", -1), "points cannot be taken away"),
@@ -165,7 +165,7 @@ def test_its_refusals_are_error_replies_and_change_nothing(board: list[Any]) -> 
         assert client.execute_command("BOARD.TOP", "chess") == []
 
 
-def test_it_has_the_commands_that_every_server_has(board: list[Any]) -> None:
+def test_the_leaderboard_has_the_commands_that_every_server_has(board: list[Any]) -> None:
     client = board[1]
     leader = client.execute_command("RAFT.LEADER")
     assert leader.decode().rpartition(":")[0] == LOOPBACK
@@ -185,7 +185,7 @@ def test_it_has_the_commands_that_every_server_has(board: list[Any]) -> None:
     assert client.command_getkeys("BOARD.ADD", "chess", "ada", 1) in (["chess"], [b"chess"])
 
 
-def test_a_machine_may_be_read_and_written_from_the_program_as_well(tmp_path: Path, port: int) -> None:
+def test_a_state_machine_may_be_read_and_written_from_the_program_as_well(tmp_path: Path, port: int) -> None:
     member = respraft.Member(1, f"{LOOPBACK}:{port + 1}", f"{LOOPBACK}:{port}")
     configuration = respraft.Configuration(id=1, directory=tmp_path, members=[member], timeout_s=ANSWER_S)
     with respraft.Node(leaderboard.Leaderboard(), configuration) as node:

@@ -131,7 +131,7 @@ def _write_until_all_die(cluster: Cluster, ledgers: dict[str, Ledger]) -> None:
 
 
 class LateCommand:
-    """A command for a node that stands still: the kernel takes it, and the node sees it when it goes on."""
+    """A command for a paused node: the kernel takes it, and the node sees it when it goes on."""
 
     def __init__(self, cluster: Cluster, node_id: int) -> None:
         """Connect while the node still answers."""
@@ -194,7 +194,7 @@ def test_a_leader_that_was_stopped_serves_nothing_of_its_past(cluster: Cluster) 
 
     for one in in_flight:
         one.stop()
-        # Its node lives but stood still: it may be told, once and honestly, that the outcome is unknown, or
+        # Its node lives but was paused: it may be told, once and honestly, that the outcome is unknown, or
         # that there is no leader.
         one.unknown += len(one.errors)
         assert [

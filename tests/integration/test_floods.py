@@ -1,4 +1,4 @@
-"""Greedy clients: the others are served, and the node keeps its limits. `make attack` measures how well."""
+"""Overload: other clients are served, and the node keeps its limits. `make overload` measures how well."""
 
 from typing import Final
 

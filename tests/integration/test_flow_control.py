@@ -1,4 +1,4 @@
-"""A follower that stands still while large values are written costs its leader nothing that grows."""
+"""The leader's memory stays bounded while a follower is stalled and large values are written."""
 
 import random
 from typing import Final
@@ -16,7 +16,7 @@ GROWTH_BYTES_MAX: Final = 128 * MIB
 write buffers of RocksDB whose turn comes late on a busy machine. A copy of it all would be 320 MiB."""
 
 
-def test_a_follower_that_stands_still_does_not_grow_its_leader(steady_cluster: Cluster) -> None:
+def test_a_stalled_follower_does_not_grow_the_memory_of_its_leader(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     leader = cluster.leader()
     slow, other = cluster.followers()

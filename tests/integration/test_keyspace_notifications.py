@@ -1,4 +1,4 @@
-"""Key events of a whole node. Its server runs in this process, because clients cannot subscribe yet."""
+"""Keyspace notifications of a node in this process: the test sees those from before clients can connect."""
 
 import asyncio
 import shutil
@@ -37,7 +37,7 @@ def configuration(directory: Path, key_events: str) -> Config:
 
 @asynccontextmanager
 async def running(config: Config) -> AsyncIterator[tuple[Server, list[tuple[bytes, bytes]]]]:
-    """Run a node, and collect the key events that it publishes."""
+    """Run a node, and collect the keyspace notifications that it publishes."""
     node = ConsensusNode(config, lambda store: KeyspaceMachine(store, lookup=lookup))
     try:
         await node.listen()

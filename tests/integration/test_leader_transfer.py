@@ -8,7 +8,7 @@ from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 
 
-def test_a_leader_that_is_stopped_hands_over_first(steady_cluster: Cluster) -> None:
+def test_a_leader_that_is_stopped_transfers_leadership_first(steady_cluster: Cluster) -> None:
     """An election timeout would be an error to every client here, and nobody waits for one."""
     cluster = steady_cluster
     clients = [Incrementer(cluster, "n", home) for home in cluster.followers()]
@@ -30,7 +30,7 @@ def test_a_leader_that_is_stopped_hands_over_first(steady_cluster: Cluster) -> N
         assert_counted_once(clients, int(reader.get("n") or 0))
 
 
-def test_transfer_by_command(steady_cluster: Cluster) -> None:
+def test_raft_transfer_leader_moves_leadership(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     clients = [Incrementer(cluster, "n", home) for home in cluster.nodes]
     progress(clients, 20)
@@ -54,7 +54,7 @@ def test_transfer_by_command(steady_cluster: Cluster) -> None:
         assert_counted_once(clients, int(reader.get("n") or 0))
 
 
-def test_transfer_that_cannot_be(make_cluster: ClusterFactory) -> None:
+def test_an_impossible_transfer_is_refused(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings={"raft": {"election_timeout_ms": 3000}}).start()
     leader = cluster.leader()
     follower, other = cluster.others(leader)
@@ -74,7 +74,7 @@ def test_transfer_that_cannot_be(make_cluster: ClusterFactory) -> None:
         assert client.get("still") == b"writes"
 
 
-def test_the_links_of_a_killed_leader_tell_its_followers(steady_cluster: Cluster) -> None:
+def test_followers_notice_a_killed_leader_by_its_closed_links(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     clients = [Incrementer(cluster, "n", home) for home in cluster.followers()]
     for _ in range(3):

@@ -81,7 +81,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 @pytest.fixture
 def steady_nodes(tmp_path: Path) -> Iterator[Nodes]:
-    """One of them goes on leading, also alone, for longer than any machine stands still."""
+    """The leader stays, also without a quorum, for longer than any host stalls."""
     nodes = Nodes(tmp_path, raft=respraft.RaftConfig(election_timeout_ms=STEADY_MS))
     nodes.start()
     eventually(nodes._agreed_leader)
@@ -89,7 +89,7 @@ def steady_nodes(tmp_path: Path) -> Iterator[Nodes]:
     nodes.stop()
 
 
-def test_writes_and_reads_through_any_node(nodes: Nodes) -> None:
+def test_any_node_serves_writes_and_reads(nodes: Nodes) -> None:
     expected = 0
     for round_ in range(30):
         expected += round_
@@ -252,7 +252,7 @@ def test_a_write_that_runs_out_of_time_while_its_node_stops_is_not_said_to_have_
     assert [type(each) for each in outcomes] == [respraft.OutcomeUnknown]
 
 
-def test_leadership_is_handed_over_by_whoever_has_it_and_by_nobody_else(steady_nodes: Nodes) -> None:
+def test_only_the_leader_transfers_leadership(steady_nodes: Nodes) -> None:
     nodes = steady_nodes
     leader, (other, third) = nodes.leader(), nodes.followers()
     with pytest.raises(respraft.NotLeader) as not_leader:
@@ -321,7 +321,7 @@ def test_a_node_whose_disk_gives_out_stops_and_the_program_goes_on(nodes: Nodes)
     assert victim.read(b"value") == others[0].read(b"value")
 
 
-def test_a_node_that_was_away_for_long_is_sent_the_state(tmp_path: Path) -> None:
+def test_a_node_that_was_away_for_long_is_sent_a_snapshot(tmp_path: Path) -> None:
     small = respraft.RaftConfig(compact_entries=20, keep_entries=5, keep_bytes=0)
     nodes = Nodes(tmp_path, raft=small)
     nodes.start()
@@ -355,7 +355,7 @@ def test_a_node_that_was_away_for_long_is_sent_the_state(tmp_path: Path) -> None
         nodes.stop()
 
 
-def test_a_machine_that_is_not_deterministic_stops_its_node_and_says_so(tmp_path: Path) -> None:
+def test_a_state_machine_that_is_not_deterministic_stops_its_node_and_says_so(tmp_path: Path) -> None:
     class Moody(Counter):
         moods = 0  # Of the class: no part of the state.
 
@@ -447,7 +447,7 @@ def test_calls_and_starts_that_are_given_up_leave_nothing_behind(tmp_path: Path)
     asyncio.run(run())
 
 
-def test_a_command_that_every_node_has_cannot_be_a_machines(tmp_path: Path) -> None:
+def test_a_state_machine_cannot_redefine_a_built_in_command(tmp_path: Path) -> None:
     class Wrong(respraft.Machine):
         @respraft.command("Ping", arity=1)
         def ping(self, context: respraft.Context) -> None: ...
@@ -456,7 +456,7 @@ def test_a_command_that_every_node_has_cannot_be_a_machines(tmp_path: Path) -> N
         respraft.AsyncNode(Wrong(), respraft.Configuration(id=1, directory=tmp_path))
 
 
-def test_a_configuration_that_cannot_be_says_what_would_be_right(tmp_path: Path) -> None:
+def test_an_invalid_configuration_is_refused_with_the_remedy(tmp_path: Path) -> None:
     with pytest.raises(
         respraft.ConfigError, match="id is 4, but members contains only 1, 2, 3: add this node"
     ):

@@ -1,4 +1,4 @@
-"""Made-up pipelines of users with limited rights have the same replies and effects as with redis-server.
+"""Random pipelines of users with limited permissions have the same replies and effects as with redis-server.
 
 The server checks many commands at once if they are alike. So no allowed command may let others through.
 """
@@ -64,7 +64,7 @@ OTHERS: Final = [
 STATE: Final = "MGET a1 b1 | LRANGE al 0 -1 | LRANGE bl 0 -1 | HGETALL ah"
 
 
-def made_up_pipeline(rng: Random) -> str:
+def random_pipeline(rng: Random) -> str:
     lines = [rng.choice(("AUTH one x", "AUTH two x"))]
     for _ in range(rng.randint(1, 8)):
         alike = [rng.choice(DATA_COMMANDS)] * rng.choice((1, 2, 4, 9))
@@ -86,7 +86,7 @@ def outcome(pipeline: str, connect: Callable[[], socket.socket]) -> list[Any]:
 
 
 @pytest.mark.requires_tool("redis-server")
-def test_made_up_pipelines_of_limited_users(shared_cluster: Cluster) -> None:
+def test_random_pipelines_of_limited_users_get_the_replies_of_redis(shared_cluster: Cluster) -> None:
     def connect() -> socket.socket:
         return socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port))
 
@@ -94,6 +94,6 @@ def test_made_up_pipelines_of_limited_users(shared_cluster: Cluster) -> None:
         for one in (redis.connect, connect):
             assert outcome(f"{USERS} | ECHO end", one)[1:3] == [b"OK", b"OK"]
         for seed in range(PIPELINES):
-            pipeline = made_up_pipeline(Random(seed))
+            pipeline = random_pipeline(Random(seed))
             assert outcome(pipeline, connect) == outcome(pipeline, redis.connect), pipeline
     assert outcome("ACL DELUSER one two | ECHO end", connect)[1] == 2

@@ -32,7 +32,7 @@ def many_files() -> Iterator[None]:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_a_value_of_ten_megabytes(shared_cluster: Cluster) -> None:
+def test_a_value_of_ten_megabytes_is_replicated(shared_cluster: Cluster) -> None:
     value = random.Random(1).randbytes(10_000_000)
     for writer in shared_cluster.nodes:
         with shared_cluster.client(writer) as client:
@@ -46,7 +46,7 @@ def test_a_value_of_ten_megabytes(shared_cluster: Cluster) -> None:
 
 
 @pytest.mark.usefixtures("many_files")
-def test_a_thousand_connections(shared_cluster: Cluster) -> None:
+def test_a_thousand_connections_are_served(shared_cluster: Cluster) -> None:
     port = shared_cluster.nodes[1].client_port
 
     async def one(number: int, everyone_is_here: asyncio.Barrier) -> None:
@@ -63,7 +63,7 @@ def test_a_thousand_connections(shared_cluster: Cluster) -> None:
     asyncio.run(many())
 
 
-def test_a_pipeline_of_ten_thousand_commands(shared_cluster: Cluster) -> None:
+def test_a_pipeline_of_ten_thousand_commands_is_answered(shared_cluster: Cluster) -> None:
     with shared_cluster.client(2) as client:
         pipeline = client.pipeline(transaction=False)
         expected: list[object] = []

@@ -85,7 +85,9 @@ def fill(client: Any) -> None:
 
 
 @pytest.mark.parametrize("name", ["redis-6.2.rdb", "redis-7.2.rdb"])
-def test_files_of_other_versions(shared_cluster: Cluster, tmp_path: Path, name: str) -> None:
+def test_rdb_files_of_other_redis_versions_are_imported(
+    shared_cluster: Cluster, tmp_path: Path, name: str
+) -> None:
     with shared_cluster.client(1) as client:
         client.flushall()
     assert "Imported 15 keys" in done("import", FIXTURES / name, address(shared_cluster, 1))

@@ -42,8 +42,8 @@ def test_clients_need_the_password_and_nodes_join_with_it(
         with cluster.client(1, password=PASSWORD, protocol=protocol) as client:
             assert client.get("a") == b"1"
             assert client.config_get("requirepass") == {"requirepass": "(hidden)"}
-        with cluster.client(1, protocol=protocol) as stranger, pytest.raises(redis.AuthenticationError):
-            stranger.get("a")
+        with cluster.client(1, protocol=protocol) as anonymous, pytest.raises(redis.AuthenticationError):
+            anonymous.get("a")
 
     member = f"{LOOPBACK}:{cluster.nodes[1].client_port}"
     cluster.newcomer(2)
@@ -148,7 +148,7 @@ def test_a_restarted_node_without_a_leader_knows_the_last_password(cluster: Clus
     cluster.kill(1, 2, 3)
     cluster.launch(1)
     cluster.wait_listening(1)
-    with cluster.client(1) as stranger, pytest.raises(redis.AuthenticationError):
-        stranger.info()
+    with cluster.client(1) as anonymous, pytest.raises(redis.AuthenticationError):
+        anonymous.info()
     with cluster.client(1, password=PASSWORD) as operator:
         assert operator.execute_command("RAFT.STATUS")

@@ -73,7 +73,7 @@ def test_inline_commands_are_taken(shared_cluster: Cluster) -> None:
         (b"x" * 70_000, b"too big inline request"),
     ],
 )
-def test_malformed_input_is_told_and_closed(
+def test_malformed_input_gets_an_error_and_closes_the_connection(
     shared_cluster: Cluster, request_bytes: bytes, text: bytes
 ) -> None:
     with raw(shared_cluster) as connection:
@@ -92,7 +92,7 @@ def test_a_browser_is_cut_off(shared_cluster: Cluster) -> None:
         assert client.get("browser") is None
 
 
-def test_mistakes_are_told_in_the_words_of_redis(shared_cluster: Cluster) -> None:
+def test_errors_have_the_texts_of_redis(shared_cluster: Cluster) -> None:
     with raw(shared_cluster) as connection:
         exchange(
             connection,
@@ -110,7 +110,7 @@ def test_mistakes_are_told_in_the_words_of_redis(shared_cluster: Cluster) -> Non
         exchange(connection, b"PING\r\n", b"+PONG\r\n")
 
 
-def test_databases_are_apart(shared_cluster: Cluster) -> None:
+def test_each_database_has_its_own_keys(shared_cluster: Cluster) -> None:
     with shared_cluster.client(1) as zero, shared_cluster.client(2, db=5) as five:
         zero.set("database", "zero")
         five.set("database", "five")

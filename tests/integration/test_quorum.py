@@ -32,7 +32,7 @@ def impatient(make_cluster: ClusterFactory) -> Cluster:
     return make_cluster(settings={"client": client, "raft": raft}).start()
 
 
-def test_a_write_handed_over_is_unknown_and_one_never_sent_is_refused(impatient: Cluster) -> None:
+def test_a_proposed_write_has_an_unknown_outcome_and_one_never_sent_is_refused(impatient: Cluster) -> None:
     cluster = impatient
     leader = cluster.leader()
     followers = cluster.others(leader)

@@ -37,7 +37,9 @@ def test_under_a_lease_a_write_is_seen_through_every_node_at_once(make_cluster: 
             cluster.leader()
 
 
-def test_a_node_that_is_left_alone_serves_those_who_take_old_reads(make_cluster: ClusterFactory) -> None:
+def test_a_node_that_is_left_alone_serves_clients_that_accept_stale_reads(
+    make_cluster: ClusterFactory,
+) -> None:
     patience = {"park_ms": 2000, "request_timeout_ms": 2000, "max_stale_ms": 3_600_000}
     cluster = make_cluster(settings={"client": patience, **STEADY}).start()
     alone = cluster.followers()[0]

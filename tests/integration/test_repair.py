@@ -80,7 +80,7 @@ def test_a_node_that_runs_on_an_older_copy_of_its_data_is_refused_for_good(clust
         assert client.mget([f"key:{number}" for number in range(KEYS)]) == values()
 
 
-def test_a_lost_disk_twice_with_a_log_that_was_cut(make_cluster: ClusterFactory) -> None:
+def test_a_node_rejoins_twice_after_a_lost_disk_and_log_compaction(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=COMPACT_SOON).start()
     victim, other = cluster.followers()
     for round_, new_id in enumerate((4, 5)):
@@ -96,7 +96,7 @@ def test_a_lost_disk_twice_with_a_log_that_was_cut(make_cluster: ClusterFactory)
             assert client.set("round", round_)
 
 
-def test_a_node_whose_file_names_neither_an_id_nor_members(cluster: Cluster) -> None:
+def test_a_node_rejoins_although_its_file_names_neither_an_id_nor_members(cluster: Cluster) -> None:
     """As of one that has joined by RAFT.CLUSTER JOIN. Whose place it takes shows from the address."""
     victim, other = cluster.followers()
     write(cluster, other)
@@ -155,7 +155,7 @@ def has_moved(client: Any, victim: int, *addresses: str) -> bool:
 
 
 def is_cut(cluster: Cluster, node_id: int) -> bool:
-    """A log is cut with later writes only, so go on writing until it is."""
+    """Write until the log is compacted. Only later writes trigger that."""
     write(cluster, node_id)
     return all(cluster.status(each)["first_index"] > 1 for each in cluster.living())
 

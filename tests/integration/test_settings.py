@@ -42,7 +42,7 @@ def test_a_replicated_setting_holds_on_every_node(make_cluster: ClusterFactory) 
         assert_set(cluster, node_id, "1")
 
 
-def test_key_events_are_published_on_every_node(steady_cluster: Cluster) -> None:
+def test_keyspace_notifications_are_published_on_every_node(steady_cluster: Cluster) -> None:
     subscribers = []
     for node_id in steady_cluster.nodes:
         subscriber = steady_cluster.client(node_id).pubsub(ignore_subscribe_messages=True)

@@ -1,4 +1,4 @@
-"""Logs that are cut and states that travel, on real processes: nothing acknowledged is lost on the way."""
+"""Log compaction and snapshot transfer between real processes lose no acknowledged write."""
 
 import contextlib
 import random
@@ -91,7 +91,7 @@ def caught_up(cluster: Cluster, node_id: int) -> bool:
     return bool(follower["applied_index"] >= leader["commit_index"] - 100)
 
 
-def test_a_follower_that_lacks_what_was_cut_catches_up_under_load(make_cluster: ClusterFactory) -> None:
+def test_a_follower_that_lacks_compacted_entries_catches_up_under_load(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=CUT_OFTEN).start()
     follower = cluster.followers()[0]
     values = left_behind(cluster, follower)
@@ -108,7 +108,7 @@ def test_a_follower_that_lacks_what_was_cut_catches_up_under_load(make_cluster: 
     assert_no_errors(clients)
     with cluster.client(follower) as reader:
         assert_counted_once(clients, int(reader.get("counter") or 0))
-    # On a busy machine the log may be cut again before it has caught up, and another state comes.
+    # On a busy machine the log may be compacted again before it has caught up, and another snapshot comes.
     eventually(lambda: len(state_numbers(cluster, follower)) == 1, what="the state before is gone")
     assert state_numbers(cluster, follower) != ["1"]
     eventually(lambda: not pictures(cluster), what="nothing is kept to be sent")
@@ -162,7 +162,7 @@ def test_the_log_stays_bounded_under_an_endless_load(make_cluster: ClusterFactor
     assert cluster.status(leader)["last_index"] > 800, "none of it was cut"
 
 
-def test_a_log_that_was_cut_starts_again(make_cluster: ClusterFactory) -> None:
+def test_a_node_restarts_from_a_compacted_log(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=CUT_OFTEN).start()
     values = fill(cluster, cluster.leader(), "key", 3000)
     write_until_cut(cluster, cluster.leader(), 1)
@@ -179,9 +179,9 @@ def test_a_log_that_was_cut_starts_again(make_cluster: ClusterFactory) -> None:
         assert not list((cluster.nodes[node_id].data / "checkpoint").iterdir())
 
 
-def test_each_command_counts_once_over_an_install(make_cluster: ClusterFactory) -> None:
-    """A follower with clients stands still until it needs a state; their commands are under way meanwhile."""
-    # Little waits in the socket of a follower that stands still, so it needs a state.
+def test_each_command_counts_once_across_the_installation_of_a_snapshot(make_cluster: ClusterFactory) -> None:
+    """A follower with clients is paused until it needs a snapshot; their commands are under way meanwhile."""
+    # Little waits in the socket of a paused follower, so it needs a snapshot.
     few_appends = {"raft": {"inflight_appends_max": 4}, "client": {"request_timeout_ms": 50_000}}
     cluster = make_cluster(settings=merged(CUT_OFTEN, few_appends)).start()
     follower = cluster.followers()[0]
@@ -215,7 +215,7 @@ def test_each_command_counts_once_over_an_install(make_cluster: ClusterFactory) 
     assert cluster.log_text(follower).count("installed a snapshot") >= 3
 
 
-def test_an_operator_has_the_log_cut_and_sees_what_is_kept(cluster: Cluster) -> None:
+def test_an_operator_compacts_the_log_and_sees_what_is_kept(cluster: Cluster) -> None:
     leader = cluster.leader()
     values = fill(cluster, leader, "key", 100)
     flushes = 0

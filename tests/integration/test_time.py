@@ -17,7 +17,7 @@ SOON_MS: Final = 100
 decides: later is no failure, if only it is soon at another time. What holds always is `Life.check`."""
 
 ROUNDING_MS: Final = 2
-"""Deadlines are whole milliseconds: a key that was written late in one loses the part that had passed. And
+"""Expire times are whole milliseconds: a key that was written late in one loses the part that had passed. And
 the log's clock may run a little fast, to catch up with a median ahead of it: 0.2 % where that is 4 s."""
 
 
@@ -56,7 +56,7 @@ class Life:
 
 
 @pytest.mark.parametrize("writer", [1, 2, 3])
-def test_a_key_lives_as_long_as_it_was_told(shared_cluster: Cluster, writer: int) -> None:
+def test_a_key_expires_when_its_ttl_ends(shared_cluster: Cluster, writer: int) -> None:
     for number in range(5):
         _live_and_go_soon(shared_cluster, writer, f"quiet:{writer}:{number}")
 

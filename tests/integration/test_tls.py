@@ -39,15 +39,15 @@ def test_clients_and_nodes_use_tls(make_cluster: ClusterFactory, files: Files) -
     assert subprocess.run(command, capture_output=True, check=False, timeout=60).stdout == b"\n"
 
 
-def test_a_certificate_of_another_authority_opens_no_link(
+def test_a_certificate_of_another_ca_opens_no_link(
     make_cluster: ClusterFactory, files: Files, tmp_path: Path
 ) -> None:
     cluster = make_cluster(settings=files.settings("required")).start()
     cluster.stop(3)
-    (tmp_path / "stranger").mkdir()
-    stranger = Files(tmp_path / "stranger")
-    files.authority.cert_pem.write_to_path(stranger.authorities)
-    cluster.configure(3, **stranger.settings("required"))
+    (tmp_path / "foreign").mkdir()
+    foreign = Files(tmp_path / "stranger")
+    files.authority.cert_pem.write_to_path(foreign.authorities)
+    cluster.configure(3, **foreign.settings("required"))
     cluster.launch(3)
     eventually(lambda: "a TLS handshake has failed" in cluster.log_text(1))
     with files.client(cluster, 1) as client:

@@ -1,4 +1,4 @@
-"""Who reaches the peer port of a real node: a stranger gets no link, and nobody can stop the node."""
+"""The peer port of a real node: an unknown peer gets no link, and no message stops the node."""
 
 import socket
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def dialled(
 
 
 @pytest.mark.parametrize("secret", ["", NOBODY_KNOWS_IT])
-def test_a_stranger_gets_no_link_and_learns_nothing(make_cluster: ClusterFactory, secret: str) -> None:
+def test_an_unknown_peer_gets_no_link_and_learns_nothing(make_cluster: ClusterFactory, secret: str) -> None:
     cluster = make_cluster(nodes=1).start()
     for own in (introduction(cluster, 9), msgspec.structs.replace(introduction(cluster, 1), cluster_id="x")):
         with dialled(cluster, 1, own, secret) as (_, handshake, said):

@@ -45,7 +45,7 @@ def test_replies_are_those_of_redis(shared_cluster: Cluster, redis: RedisServer,
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=20, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_pipelines(
+def test_random_pipelines_get_the_replies_of_redis(
     shared_cluster: Cluster, redis: RedisServer, family: str, data: st.DataObject
 ) -> None:
     """A node runs the commands of a pipeline together if they are alike. So they are sorted here."""
@@ -82,7 +82,7 @@ def _comparable(args: list[bytes], reply: Any) -> str | list[str]:
     return sorted(text) if args[0].upper() in (*UNORDERED, b"EXEC") else text
 
 
-def test_subscribers_of_all_nodes_count(shared_cluster: Cluster) -> None:
+def test_publish_counts_the_subscribers_of_all_nodes(shared_cluster: Cluster) -> None:
     with (
         shared_cluster.client(1) as one,
         shared_cluster.client(2) as two,

@@ -1,1 +1,1 @@
-"""Attacks by greedy clients, while normal clients measure what they notice: `python -m tests.overload`."""
+"""Clients overload a cluster, while normal clients measure what they notice: `python -m tests.overload`."""

@@ -1,4 +1,4 @@
-"""Measure what normal clients notice of greedy ones: `python -m tests.overload`, or `--only gets,empty`.
+"""Measure what normal clients notice of an overload: `python -m tests.overload`, or `--only gets,empty`.
 
 Three nodes run here with the default configuration, and a redis-server beside them. The floods of `floods.py`
 hit the leader one after the other, while normal clients on all nodes measure (`probes.py`).
@@ -52,7 +52,7 @@ HEADER: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Who is attacked."""
+    """The target of a flood."""
 
     name: str
     ports: Sequence[int]

@@ -1,4 +1,4 @@
-"""What greedy clients do. Each flood is bounded in time, ends by itself and goes to loopback only.
+"""Ways to overload a node. Each flood is bounded in time, ends by itself and goes to loopback only.
 
 A flood runs in a process of its own, so that it takes no time from the clients that measure. Connections stay
 open until the flood is over: a server must bear them, not outlast them.

@@ -24,13 +24,13 @@ _CONNECT_TIMEOUT_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flood:
-    """One attack."""
+    """One way to overload a node."""
 
     name: str
     text: str
     """What one side does."""
     run: Callable[[int], None]
-    """Attack the server at this port."""
+    """Flood the server at this port."""
     prepare: Callable[[int], None] | None = None
     """Runs before, while nobody measures."""
     pause_s_max: float

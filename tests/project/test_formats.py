@@ -35,7 +35,7 @@ def test_this_version_has_fixtures() -> None:
 
 
 @every_release
-def test_a_data_directory_of_the_server(release: str, tmp_path: Path) -> None:
+def test_a_data_directory_of_the_server_opens(release: str, tmp_path: Path) -> None:
     shutil.copytree(FIXTURES / release / "server", tmp_path, dirs_exist_ok=True)
 
     async def test() -> None:
@@ -47,7 +47,7 @@ def test_a_data_directory_of_the_server(release: str, tmp_path: Path) -> None:
 
 
 @every_release
-def test_a_data_directory_of_the_library(release: str, tmp_path: Path) -> None:
+def test_a_data_directory_of_the_library_opens(release: str, tmp_path: Path) -> None:
     shutil.copytree(FIXTURES / release / "library", tmp_path, dirs_exist_ok=True)
     with respraft.Node(Counter(), library_configuration(tmp_path)) as node:
         assert node.write(b"1") == 43
@@ -60,7 +60,7 @@ def recorded(release: str, kind: str) -> list[bytes]:
 
 
 @every_release
-def test_the_messages_between_nodes(release: str) -> None:
+def test_the_messages_between_nodes_keep_their_format(release: str) -> None:
     codec: Codec[ReplicaMessage] = Codec(ReplicaMessage)
     messages = [codec.decode(body) for body in recorded(release, "message")]
     assert messages == list(MESSAGES[: len(messages)])
@@ -69,7 +69,7 @@ def test_the_messages_between_nodes(release: str) -> None:
 
 
 @every_release
-def test_the_handshake_from_both_sides(release: str) -> None:
+def test_the_handshake_keeps_its_format_on_both_sides(release: str) -> None:
     dialer, acceptor = handshake()
     dialer.start()
     for data in recorded(release, "dialer"):

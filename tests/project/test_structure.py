@@ -172,7 +172,7 @@ def test_functions_are_short() -> None:
                 assert lines <= FUNCTION_LINES_MAX, f"{name_of(path)}: {node.name} has {lines} lines"
 
 
-def test_the_words_are_ours() -> None:
+def test_no_name_is_as_vague_as_manager_or_util() -> None:
     for path in MODULES + TESTS:
         for node in nodes_of(path):  # Names only: a sentence may say "handler".
             name = getattr(node, "name", None) or getattr(node, "id", None) or getattr(node, "arg", None)
@@ -182,7 +182,7 @@ def test_the_words_are_ours() -> None:
         assert not BANNED_WORDS.search(path.stem), f"{name_of(path)}: say what it does"
 
 
-def test_nothing_unfinished_and_no_one_elses_machine() -> None:
+def test_no_file_has_a_note_of_unfinished_work_or_a_home_directory() -> None:
     for path in MODULES + TESTS:
         text = path.read_text(encoding="utf-8")
         for unwanted in ("TODO", "FIXME", "XXX", "/home/", "/root/", "/Users/"):

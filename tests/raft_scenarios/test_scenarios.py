@@ -1,4 +1,4 @@
-"""Runs the scripts under `raft/`. `pytest tests/raft_scenarios --rewrite` replaces their output."""
+"""Runs the files under `scenarios/`. `pytest tests/raft_scenarios --rewrite` replaces their output."""
 
 from pathlib import Path
 
@@ -11,5 +11,5 @@ SCRIPTS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script(path: Path, rewrite: bool) -> None:
+def test_the_raft_core_behaves_as_the_scenario_says(path: Path, rewrite: bool) -> None:
     run_script(path, RaftScript().execute, rewrite=rewrite)

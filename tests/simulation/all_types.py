@@ -208,7 +208,7 @@ _PAYLOADS: Final = {
 """What RESTORE reads. A line cannot have these bytes."""
 
 Part = tuple[list[list[bytes]], int]
-"""Choices, each of one or several words, and how many of them to draw."""
+"""Choices, each of one or several arguments, and how many of them to draw."""
 
 
 def _parts(line: str) -> list[Part]:

@@ -277,7 +277,7 @@ class Chaos:
         return all(peer.replica.newest_life(node.id) == life for peer in self._live() if peer is not node)
 
     def _lose_and_rejoin(self) -> None:
-        """Delete a node's disk. `respraft repair --rejoin` then brings the machine back as a new member."""
+        """Delete a node's disk. `respraft repair --rejoin` then brings the host back as a new member."""
         nodes = [node for node in self._live() if self.may_lose(node)]
         if nodes:
             node = self._victim(nodes)
@@ -289,7 +289,7 @@ class Chaos:
         return not self._over and len(self._nodes) < NODES_MAX + REJOINS_MAX and node in self._dispensable()
 
     def lose(self, node: SimulatedNode) -> None:
-        """Delete the disk of a node that has died, and let its machine rejoin after a random time."""
+        """Delete the disk of a node that has died, and let its host rejoin after a random time."""
         node.gone = True
         node.wipe()
         down_us = self._world.rng.randint(1, self._world.faults.down_ms * 1000)

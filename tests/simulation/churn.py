@@ -31,7 +31,7 @@ while at <= #ARGV do
     at = last + 1
 end
 """
-"""Runs the commands in ARGV. Each has the number of its words in front."""
+"""Runs the commands in ARGV. Each has the number of its arguments in front."""
 
 _TOO_MUCH: Final = ((b"SADD", b"set", b"1"), (b"SRANDMEMBER", b"set", b"-1000000"))
 """These commands reach the limit for work at once. So their transaction or script is undone."""

@@ -32,7 +32,7 @@ from tests.support.elements import MemberRows
 REGISTERS: Final = (b"r1", b"r2")
 COUNTERS: Final = (b"c1", b"c2")
 FADING: Final = (b"e1", b"e2")
-"""Keys that may get a deadline."""
+"""Keys that may get a TTL."""
 KEYS: Final = REGISTERS + COUNTERS + FADING
 
 NOT_EXECUTED: Final = (Refusal.NO_LEADER, Refusal.BUSY, Refusal.NO_CLUSTER, Refusal.LOADING)

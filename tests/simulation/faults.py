@@ -36,7 +36,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "moves": 0.0,
     "late_requests": 0.0,
     "newer_batches": 0.0,
-    "strangers": 0.0,
+    "unknown_peers": 0.0,
     "all_types": 0.0,
     "accounts": 0.0,
     "wrong_states": 0.0,
@@ -105,19 +105,19 @@ class Faults:
     pauses: float
     # A disk is lost for good. At most one per run, and only while the other nodes are a majority.
     wipes: float
-    # A disk is lost, and its machine joins again with a new id. Any number per run, one at a time.
+    # A disk is lost, and its host joins again with a new id. Any number per run, one at a time.
     rejoins: float
     copies: float  # An older copy of a disk is restored. Counts as a wipe.
 
     settings: float  # Share of starts with a shorter election timeout than in `raft`, and any read mode.
-    strangers: float  # Share of connection attempts at which a stranger without the cluster's secret attacks.
+    unknown_peers: float  # Share of connection attempts at which a peer without the cluster secret attacks.
     # Share of connection attempts that a node of another cluster with the same name answers.
     foreigners: float
 
     leaders_share: float  # Share of faults that choose a leader as their victim.
 
     # What operators request.
-    transfers: float  # Handovers of leadership.
+    transfers: float  # Leadership transfers.
     changes: float  # Changes of the members.
     moves: float  # Share of changes that only change an address.
 
@@ -224,7 +224,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "moves": later.choice((0.0, 0.0, 0.8)),
         "late_requests": later.choice((0.0, 0.5)),
         "newer_batches": later.choice((0.0, 0.0, 0.02)),
-        "strangers": later.choice((0.0, 0.1)),
+        "unknown_peers": later.choice((0.0, 0.1)),
         "all_types": later.choice((0.0, 0.0, 0.3, 0.6)),
         "accounts": later.choice((0.0, 0.0, 0.3, 0.9)),
         "wrong_states": later.choice((0.0, 0.0, 0.5, 2.0)) if nodes >= 3 else 0.0,

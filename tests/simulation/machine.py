@@ -1,4 +1,4 @@
-"""The keyspace machine of a simulated node, which reports what it does."""
+"""The state machine of a simulated node, which reports what it does."""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple

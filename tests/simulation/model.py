@@ -1,6 +1,6 @@
 """The behaviour of one key as a client sees it. The linearizability check compares histories with this model.
 
-A key with a deadline *fades*: it may disappear at any time, because clients do not know the log's time. But
+A key with a TTL *fades*: it may disappear at any time, because clients do not know the log's time. But
 once it has disappeared, it has no value until the next write.
 """
 
@@ -14,7 +14,7 @@ class KeyState(NamedTuple):
     """The state of one key."""
 
     value: bytes | None
-    fades: bool  # The key has a deadline.
+    fades: bool  # The key has a TTL.
 
 
 MISSING = KeyState(None, False)

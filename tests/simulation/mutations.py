@@ -620,7 +620,7 @@ _STALE: Final = {
     "delay_us": 30_000,
     "leaders_share": 0.3,
 }
-# Like `_TWO_LEADERS`, with leases. Firewalls separate leaders from the others, and leaders hand over.
+# Like `_TWO_LEADERS`, with leases. Firewalls separate leaders from the others, and leadership is transferred.
 _LEASES: Final = {
     **_TWO_LEADERS,
     "raft": RaftConfig(heartbeat_ms=40, election_timeout_ms=320, read_mode="lease"),
@@ -653,7 +653,7 @@ _LATE_ECHOES: Final = {
 }
 # Nothing is slow. Firewalls make leaders look dead, but these leaders still serve their clients.
 _FENCED: Final = {**_LEASES, "delay_us": 100, "delay_tail": 0.0, "partitions": 0.0, "fences": 4.0}
-# Leaders hand over all the time, and are cut off before they learn that it worked.
+# Leaders transfer leadership all the time, and are cut off before they learn that it worked.
 _DEAF: Final = {
     **_FENCED,
     "fences": 0.0,

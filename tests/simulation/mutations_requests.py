@@ -15,7 +15,7 @@ from respraft.replica.message import AdminRequest
 from respraft.replica.reconfiguration import Executor
 from tests.simulation.mutations import Mutation, Replacement
 
-# Operators change members all the time, and leaders hand over. Nodes are cut off for a while.
+# Operators change members all the time, and leadership is transferred. Nodes are cut off for a while.
 _REQUESTS: Final = {
     "nodes": 3,
     "raft": RaftConfig(heartbeat_ms=20, election_timeout_ms=160),
@@ -43,7 +43,7 @@ _GROWTH: Final = {"nodes": 1, "changes": 3.0, "crashes": 0.0, "partitions": 0.0,
 # Some nodes write batches in a form that others do not know.
 _NEWER: Final = {"newer_batches": 0.02}
 # An attacker acts at many connection attempts.
-_STRANGERS: Final = {"nodes": 3, "strangers": 0.3, "wipes": 0.0}
+_UNKNOWN_PEERS: Final = {"nodes": 3, "unknown_peers": 0.3, "wipes": 0.0}
 
 
 def _requests_are_forgotten() -> Sequence[Replacement]:
@@ -96,6 +96,6 @@ REQUEST_MUTATIONS: Final = (
     Mutation(
         "a leader does not check the batches of other nodes", 30, _batches_are_not_read, _NEWER, first=4
     ),
-    Mutation("a link does not need the secret", 10, _any_secret_will_do, _STRANGERS),
-    Mutation("a node believes an attacker that it was removed", 10, _refusals_are_believed, _STRANGERS),
+    Mutation("a link does not need the secret", 10, _any_secret_will_do, _UNKNOWN_PEERS),
+    Mutation("a node believes an attacker that it was removed", 10, _refusals_are_believed, _UNKNOWN_PEERS),
 )

@@ -6,7 +6,7 @@ goes to the one that answered it. Both nodes check each other. The sender is tol
 ends. Apart from that, a seed may lose, repeat, reorder and delay messages while their link is up, and deliver
 them after it has ended.
 
-It also matters which side ended a link. If a process ends but its machine still runs, that side ends both
+It also matters which side ended a link. If a process ends but its host still runs, that side ends both
 links and refuses new ones (`peer_gone`). If the power fails, the links end only when the other nodes run into
 a timeout. A firewall can make a live node look like one whose process has ended.
 
@@ -27,8 +27,8 @@ from respraft.replica.message import AdminRequest, ForwardRequest
 from respraft.replica.payload import FORM_AT, KIND_BATCH, KIND_OPEN
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.node import SimulatedNode, World
-from tests.simulation.strangers import Stranger
 from tests.simulation.trace import describe
+from tests.simulation.unknown_peers import UnknownPeer
 from tests.unit.replica.cluster import Cluster
 
 FOREIGN_INCARNATIONS: Final = 900_000
@@ -89,7 +89,7 @@ class Network:
         self.links = {(a, b): Link(a, b) for a in nodes for b in nodes if a != b}
         self._targets: dict[NodeId, frozenset[NodeId]] = dict.fromkeys(nodes, frozenset())
         self._foreign = _other_cluster() if world.faults.foreigners else None
-        self._stranger = Stranger(world.seed, world.faults.strangers)
+        self._unknown_peer = UnknownPeer(world.seed, world.faults.unknown_peers)
 
     def add(self, node_id: NodeId) -> None:
         """Add the links of a new node."""
@@ -285,8 +285,8 @@ class Network:
                 sender.give(lambda: self._peer_gone(sender, link.receiver))
             self._dial_later(link, REDIAL_US)
             return
-        if reachable and receiver.up and self._stranger.comes():
-            self._stranger.attack(sender, receiver.identity())
+        if reachable and receiver.up and self._unknown_peer.comes():
+            self._unknown_peer.attack(sender, receiver.identity())
         foreigners = self._world.faults.foreigners
         if foreigners and reachable and self._world.rng.random() < foreigners:
             self._meet_foreigner(sender, link.receiver)

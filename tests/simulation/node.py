@@ -121,7 +121,7 @@ class World(Protocol):
         """Let a node write its state, and compare all of it."""
 
     def applied(self, node: "SimulatedNode", index: Index, time_ms: int, batch: Batch | None) -> None:
-        """A node's machine has applied an entry."""
+        """A node's state machine has applied an entry."""
 
     def turned(self, node: "SimulatedNode", applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended, in which this many entries were applied, with these effects."""
@@ -207,7 +207,7 @@ class SimulatedNode:
         self.paused = False
         self.gone = False  # Switched off for good.
         self.replaces = NOBODY  # The lost node whose place and address this node takes.
-        self.killed = False  # Only the process of the last life ended. The machine still ran.
+        self.killed = False  # Only the process of the last life ended. The host still ran.
         self.observed_us = 0  # When the node last read its clocks.
         self.lives = 0  # Number of lives of all incarnations. It identifies the present life.
         self.disk = LogDisk()
@@ -232,7 +232,7 @@ class SimulatedNode:
         return self._watched(state)
 
     def opened(self, state: StateDisk) -> StateStore:
-        """Return the store that the machine uses, on top of `state`."""
+        """Return the store that the state machine uses, on top of `state`."""
         if not self.habits.gathered:
             return state
         return ThreadedStateStore(state, thread=SimulatedThread(self))

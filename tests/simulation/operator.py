@@ -1,4 +1,4 @@
-"""Simulated operators. They request changes of the members and handovers of leadership during faults.
+"""Simulated operators. They request changes of the members and leadership transfers during faults.
 
 Each request is answered once, unless its node dies first.
 """
@@ -114,7 +114,7 @@ class Operator:
         return [member.id for member in configuration.members if member.id not in present]
 
     def rejoin(self, lost: SimulatedNode) -> None:
-        """Let the machine of a lost node join again, with a new id and in the place of the old node."""
+        """Let the host of a lost node join again, with a new id and in the place of the old node."""
         node = self._world.add_node(replaces=lost.id)
         self._world.say(f"n{node.id} comes in the place of n{lost.id}")
         self._ask_to_rejoin(node)

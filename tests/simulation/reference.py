@@ -1,4 +1,4 @@
-"""The machine with which all nodes are compared: by their replies, their effects, their reads and their rows.
+"""The state machine with which all nodes are compared: by their replies, effects, reads and rows.
 
 It applies each entry once, when the first node does. It has the product's cache sizes, writes its state after
 each entry, never restarts, and runs no script outside of the log. It collects all effects, so it takes few of

@@ -579,7 +579,7 @@ class Simulation:
         self.state_never_goes_back.flushed((node.id, node.incarnation), index)
 
     def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
-        """A node's machine has applied an entry."""
+        """A node's state machine has applied an entry."""
         is_new = index > self.reference.index
         self.reference.applied(node, index, time_ms, batch)
         if is_new:
@@ -656,5 +656,5 @@ class Simulation:
 def _read(node: SimulatedNode, database: int, command: Command) -> Any:
     time_ms = node.replica.log_time_ms
     replies = node.machine.read([(database, list(command))], time_ms, time_ms)
-    assert replies is not None, "no key there has a deadline"
+    assert replies is not None, "no key there has a TTL"
     return as_sent(replies[0])

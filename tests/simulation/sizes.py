@@ -167,7 +167,7 @@ def names_in(line: str) -> list[str]:
 
 @cache
 def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
-    """Return the globals of the constant's module and of each module of the machine that imports it."""
+    """Return the globals of the constant's module and of each module of the state machine that imports it."""
     home, _, name = f"respraft.{full_name}".rpartition(".")
     assert hasattr(sys.modules[home], name), f"there is no {full_name}: correct the table in {__name__}"
     return [

@@ -1,9 +1,10 @@
 """The state of a simulated node on disk, and the thread that writes changes from memory to it.
 
-The machine writes to `storage/state_thread.py` as in production, or directly to this disk in some runs. Many
-changes are written in several pieces, as in production (`storage/state_batches.py`), and the power may fail
-after each piece. Usually all pieces are then lost, as with RocksDB, whose memtable becomes one file. In some
-runs (`half_steps`) a part of them stays. The node must then recognise this by a mark, and must not start.
+The state machine writes to `storage/state_thread.py` as in production, or directly to this disk in some runs.
+Many changes are written in several pieces, as in production (`storage/state_batches.py`), and the power may
+fail after each piece. Usually all pieces are then lost, as with RocksDB, whose memtable becomes one file. In
+some runs (`half_steps`) a part of them stays. The node must then recognise this by a mark, and must not
+start.
 """
 
 from collections.abc import Callable, Mapping, Sequence

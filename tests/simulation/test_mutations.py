@@ -26,7 +26,7 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
     [*MUTATIONS, *STATE_MUTATIONS, *REQUEST_MUTATIONS, *COMMAND_MUTATIONS, *LOCAL_MUTATIONS],
     ids=lambda mutation: mutation.breaks,
 )
-def test_the_simulator_finds(mutation: Mutation) -> None:
+def test_the_simulator_finds_the_mutation(mutation: Mutation) -> None:
     if mutation.rare and not RARE_TOO:
         pytest.skip("rare: `make mutations`")
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds: {mutation.breaks}"

@@ -32,7 +32,7 @@ SEEDS_THAT_FAILED: Final = (
 
 
 @pytest.mark.parametrize("block", range(BLOCKS))
-def test_seeds(block: int) -> None:
+def test_simulated_clusters_pass_all_checks(block: int) -> None:
     commands = entries = lives = 0
     for seed in SEEDS[block::BLOCKS]:
         result = run_seed(seed)
@@ -49,7 +49,7 @@ def test_seeds(block: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
-def test_seeds_that_failed(seed: int) -> None:
+def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
     result = run_seed(seed, overrides=WITHOUT_NEWER)
     assert result.passed, f"{result.failure or result.undecided}\n{_last(result.last_events)}"
 

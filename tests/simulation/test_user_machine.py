@@ -1,6 +1,6 @@
 """A user's state machine in the simulator, with crashes, lost disks and snapshots from other nodes.
 
-It has the commands that the simulated clients send, except those with a deadline. So all checkers test it
+It has the commands that the simulated clients send, except those with a TTL. So all checkers test it
 like the keyspace: no write is lost or applied twice, reads are linearizable, and all nodes have the same
 state.
 """
@@ -106,11 +106,12 @@ class WithDatabases(UserMachine):
         return super().read(placed, log_time_ms, now_ms)
 
     def check_tally(self):
-        """A user's machine has no caches to recount."""
+        """A user's state machine has no caches to recount."""
 
 
 class NoReference:
-    """The reference is a keyspace. Nodes with a user's machine are compared with each other, by digest."""
+    """The reference is a keyspace. Nodes with a user's state machine are compared with each other, by
+    digest."""
 
     def __init__(self, *_args, **_options):
         self.index = 0
@@ -136,7 +137,9 @@ def new_machine(store: StateStore, **_: object) -> UserMachine:
 
 
 @pytest.mark.parametrize("block", range(4))
-def test_seeds_with_a_users_machine(block: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clusters_with_a_users_state_machine_pass_all_checks(
+    block: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     keys = REGISTERS + COUNTERS
     # It would log thousands of failures.
     monkeypatch.setattr(logging.getLogger("respraft.machine"), "disabled", True)

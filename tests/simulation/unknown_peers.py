@@ -19,7 +19,7 @@ SECRET: Final = b"the secret of the simulated cluster"
 GUESSES: Final = (None, b"a guess")
 
 
-class Stranger:
+class UnknownPeer:
     """The attacker of one run.
 
     It has its own random generator, so an unsuccessful attack does not change the run.

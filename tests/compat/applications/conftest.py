@@ -16,7 +16,7 @@ QUICK: Final = {"test_celery.py", "test_lock.py"}
 
 _ALL: Final = os.environ.get("ALL_APPLICATIONS") == "1"
 
-_LAST_WORDS: Final = 8000
+_OUTPUT_SHOWN: Final = 8000
 """Characters of each output that a failure shows."""
 
 
@@ -51,7 +51,7 @@ def pytest_runtest_makereport(
     report = yield
     trial = item.funcargs.get("trial") if isinstance(item, pytest.Function) else None
     if report.failed and isinstance(trial, Trial):
-        report.sections.append(("application", trial.output()[-_LAST_WORDS:]))
+        report.sections.append(("application", trial.output()[-_OUTPUT_SHOWN:]))
         for node_id in trial.cluster.nodes:
-            report.sections.append((f"node {node_id}", trial.cluster.log_text(node_id)[-_LAST_WORDS:]))
+            report.sections.append((f"node {node_id}", trial.cluster.log_text(node_id)[-_OUTPUT_SHOWN:]))
     return report

@@ -21,6 +21,7 @@ class Surroundings:
         self.applied_index, self.first_index = 100, 1
         self.opening: list[NodeId] = []  # Peers that have received the snapshot and not installed it yet.
         self.links = 1
+        self.looks = 0  # Calls of `status`.
         self.begun: list[tuple[NodeId, Index]] = []
         self.ended: list[NodeId] = []
         self.offers: dict[NodeId, Offer] = {}
@@ -31,6 +32,8 @@ class Surroundings:
         self._loop = asyncio.get_running_loop()
 
     def status(self) -> Any:
+        self.looks += 1
+        self._changed.set()
         peers = [
             SimpleNamespace(id=peer, snapshot=True, match_index=0, hint_index=0) for peer in self.opening
         ]
@@ -164,7 +167,8 @@ def test_a_transfer_ends_when_the_peer_has_installed_the_snapshot(tmp_path: Path
         states.send(2)
         await surroundings.until(lambda: 2 in surroundings.offers)
         surroundings.arrived[2].set()
-        await asyncio.sleep(0.1)
+        looks = surroundings.looks  # The first look at the status begins the wait, the others may end it.
+        await surroundings.until(lambda: surroundings.looks >= looks + 3 or surroundings.ended != [])
         assert surroundings.ended == [], "the peer has not installed the snapshot yet"
         surroundings.opening.clear()
         await surroundings.until(lambda: surroundings.ended == [2])

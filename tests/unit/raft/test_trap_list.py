@@ -6,6 +6,7 @@ defects of toniq raft, and `test_paper*.py` for the Raft paper.
 """
 
 import re
+from functools import cache
 from pathlib import Path
 from typing import Final
 
@@ -31,13 +32,8 @@ TRAPS: Final = {
     15: "a 10 MB value, or a slow command, must not stop heartbeats",
 }
 
-ABSENT: Final = {
-    11: "there is no MULTI, EXEC or WATCH yet",
-}
-"""Traps that no code can have yet. When you add such code, add the tests and remove the trap from this
-list."""
 
-
+@cache
 def found_tests() -> dict[int, list[str]]:
     """Return the names of the trap tests by the number of their trap."""
     found: dict[int, list[str]] = {}
@@ -48,12 +44,8 @@ def found_tests() -> dict[int, list[str]]:
 
 
 @pytest.mark.parametrize("number", TRAPS)
-def test_every_trap_has_a_test_or_a_reason(number: int) -> None:
-    tests = found_tests().get(number, [])
-    if number in ABSENT:
-        assert not tests, f"trap {number} has tests now: remove it from ABSENT"
-    else:
-        assert tests, f"trap {number} has no test: {TRAPS[number]}"
+def test_every_trap_has_a_test(number: int) -> None:
+    assert number in found_tests(), f"trap {number} has no test: {TRAPS[number]}"
 
 
 def test_every_trap_test_names_a_known_trap() -> None:

@@ -152,7 +152,9 @@ def test_a_truncated_file_is_refused(sound: tuple[Path, list[Entry]], victim: Pa
 def test_files_without_entries_may_be_missing(
     sound: tuple[Path, list[Entry]], victim: Path, pattern: str
 ) -> None:
-    for path in (victim / "raft").glob(pattern):
+    paths = list((victim / "raft").glob(pattern))
+    assert paths
+    for path in paths:
         path.unlink()
     assert opens_whole(victim, sound[1])
 
