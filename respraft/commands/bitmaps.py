@@ -27,7 +27,7 @@ _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR
 
 @command("SETBIT", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, work=1)
 def setbit(ctx: Context, args: Args) -> int:
-    """Set a bit; return what it was."""
+    """Set a bit; return its old value."""
     key, offset = args[1], _parse_offset(args[2])
     if args[3] not in (b"0", b"1"):
         raise ReplyError("ERR", "bit is not an integer or out of range")
@@ -43,7 +43,7 @@ def setbit(ctx: Context, args: Args) -> int:
 
 @command("GETBIT", arity=3, flags=READONLY | FAST, keys=FIRST, work=1)
 def getbit(ctx: Context, args: Args) -> int:
-    """Return a bit; 0 behind the end."""
+    """Return a bit; 0 past the end."""
     offset = _parse_offset(args[2])
     byte = ctx.string_part(args[1], offset >> 3, (offset >> 3) + 1)
     return int(byte != b"" and byte[0] & 128 >> (offset & 7) != 0)
@@ -105,7 +105,7 @@ def bitop(ctx: Context, args: Args) -> int:
     ctx.spend(len(sources))
     values = [ctx.get_string(key) or b"" for key in sources]
     length = max(map(len, values))
-    ctx.spend_bytes(length)  # The result is made from numbers, which takes longer than to read the strings.
+    ctx.spend_bytes(length)  # Building the result from integers costs more than reading the strings.
     if not length:
         if ctx.delete(target):
             ctx.notify(GENERIC_EVENT, "del", target)
@@ -170,13 +170,12 @@ def bitfield_ro(ctx: Context, args: Args) -> list[int | None]:
     fields = _parse_fields(args)
     if any(field.name != b"GET" for field in fields):
         raise ReplyError("ERR", "BITFIELD_RO only supports the GET subcommand")
-    ctx.string_length(args[1])  # It must be a string, also if nothing is read.
+    ctx.string_length(args[1])  # Raises WRONGTYPE even if no field is read.
     return [_read_field(ctx, args[1], field) for field in fields]
 
 
 def _parse_offset(text: bytes, field_bits: int = 0) -> int:
-    """Return the offset of a bit. If fields have `field_bits` bits, #2 means the beginning of the third
-    one."""
+    """Return the offset of a bit. If fields have `field_bits` bits, #2 is the start of the third field."""
     counts_fields = field_bits > 0 and text.startswith(b"#")
     try:
         offset = parse_int64(text[1:]) * field_bits if counts_fields else parse_int64(text)

@@ -15,7 +15,7 @@ SLOTS: Final = 16_384
 
 
 def slot_of(key: bytes) -> int:
-    """Return the slot of a key. If it has a tag in braces, only the tag counts."""
+    """Return the slot of a key. If it has a hash tag, only the tag counts."""
     _, brace, rest = key.partition(b"{")
     tag, closing, _ = rest.partition(b"}")
     return crc_hqx(tag if brace and closing and tag else key, 0) % SLOTS

@@ -1,7 +1,7 @@
 """PING and ECHO: their replies depend on nothing but the command.
 
-A node without a leader answers them, like local commands. They do not concern the connection, so they can
-also run between the reads and writes of a pipeline, which need not be interrupted for them.
+A node without a leader answers them, like local commands. They do not use the connection, so they can also
+run between the reads and writes of a pipeline without splitting it.
 """
 
 from respraft.engine.context import Context

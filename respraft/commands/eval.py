@@ -4,12 +4,12 @@ A script runs when its log entry is applied, on every node. `respraft/lua/` make
 that it does the same everywhere. What a script has changed stays if it fails, as in Redis. If it reaches a
 limit, all of that is undone.
 
-EVAL does not say whether a script writes. A script that has not done so lately runs without a log entry, as a
-read does. If it wants to write then, it ends, and runs again from the log. So does a script that asks for a
-random number or the time.
+EVAL does not say whether a script writes. A script that has not written recently runs as a read, without a
+log entry. If it then writes, or asks for a random number or the time, it is aborted and runs again from the
+log.
 
-Scripts are kept by the SHA-1 of their text, on every node. So EVALSHA works everywhere, also after a restart.
-Those of EVAL are forgotten after many others (`keyspace/script_cache.py`).
+The script cache holds scripts by the SHA-1 of their text, on every node. So EVALSHA works everywhere, also
+after a restart. Scripts that EVAL added are evicted when the cache is full (`keyspace/script_cache.py`).
 """
 
 from hashlib import sha1
@@ -58,7 +58,7 @@ _HELP: Final = (
 
 
 def _spend_if_new(ctx: Context, text: bytes) -> bytes:
-    """Count the work for compiling a script that is not kept; return its SHA-1."""
+    """Charge for compiling a script that is not in the script cache; return its SHA-1."""
     name = _name_of(text)
     if len(text) <= LONG_CODE_BYTES and ctx.scripting.scripts.get(name) is None:
         spend_on_code(ctx, text)
@@ -71,7 +71,7 @@ def _name_of(text: bytes) -> bytes:
 
 @command("EVAL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
 def eval_(ctx: Context, args: Args) -> Reply:
-    """Run a script, and keep it for EVALSHA."""
+    """Run a script, and cache it for EVALSHA."""
     number_of_keys(args)
     text = args[1]
     scripting: Scripting = ctx.scripting
@@ -86,14 +86,14 @@ def eval_(ctx: Context, args: Args) -> Reply:
 
 @command("EVALSHA", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
 def evalsha(ctx: Context, args: Args) -> Reply:
-    """Run a script that is kept."""
+    """Run a script from the script cache."""
     scripting: Scripting = ctx.scripting
     return scripting.run(args, scripting.text_of(args[1]))
 
 
 @command("EVAL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
 def eval_ro(ctx: Context, args: Args) -> Reply:
-    """Run a script that only reads, on this node."""
+    """Run a read-only script on this node."""
     _spend_if_new(ctx, args[1])
     scripting: Scripting = ctx.scripting
     return scripting.run(args, args[1], must_read=True)
@@ -101,7 +101,7 @@ def eval_ro(ctx: Context, args: Args) -> Reply:
 
 @command("EVALSHA_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
 def evalsha_ro(ctx: Context, args: Args) -> Reply:
-    """Run a script that is kept and only reads, on this node."""
+    """Run a read-only script from the script cache on this node."""
     scripting: Scripting = ctx.scripting
     return scripting.run(args, scripting.text_of(args[1]), must_read=True)
 
@@ -120,14 +120,14 @@ def load(ctx: Context, args: Args) -> Reply:
 
 @command("SCRIPT|EXISTS", arity=-3, flags=NO_SCRIPT, kind=Kind.READ)
 def exists(ctx: Context, args: Args) -> Reply:
-    """Tell for each SHA-1 whether such a script is kept."""
+    """Tell for each SHA-1 whether the script cache has it."""
     ctx.spend(len(args))
     return [int(ctx.scripting.scripts.get(name.lower()) is not None) for name in args[2:]]
 
 
 @command("SCRIPT|FLUSH", arity=-2, flags=NO_SCRIPT, kind=Kind.WRITE)
 def flush(ctx: Context, args: Args) -> Reply:
-    """Delete all scripts that are kept."""
+    """Empty the script cache."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise ReplyError("ERR", "SCRIPT FLUSH only support SYNC|ASYNC option")
     ctx.scripting.scripts.clear()

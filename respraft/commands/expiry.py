@@ -1,7 +1,7 @@
-"""Deadlines of keys: the commands that set, show and remove them, and functions that SET and GETEX share.
+"""Key expiry: EXPIRE, TTL, PERSIST and their variants, and the options that SET and GETEX share.
 
-A deadline is a time in Unix ms. A relative time is added to the command's time, which for writes is the log's
-time. So every node computes the same deadline. A key has expired when the time has reached its deadline.
+An expire time is a Unix time in milliseconds. A TTL is added to the command's time, which for writes is the
+log time, so every node computes the same expire time. A key has expired once that time is reached.
 """
 
 from collections.abc import Collection, Sequence
@@ -17,7 +17,7 @@ from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax
 NO_KEY: Final = -2
 """Reply of TTL and similar commands if the key does not exist."""
 NO_EXPIRY: Final = -1
-"""Reply of TTL and similar commands if the key has no deadline."""
+"""Reply of TTL and similar commands if the key has no TTL."""
 
 _SECOND_MS: Final = 1000
 _HALF_SECOND_MS: Final = 500
@@ -36,14 +36,60 @@ TIME_UNITS: Final = {
     b"EXAT": TimeUnit(_SECOND_MS, relative=False),
     b"PXAT": TimeUnit(1, relative=False),
 }
-"""By the options of SET and GETEX."""
+"""The unit of each expiry option of SET and GETEX."""
+
+
+class Options(NamedTuple):
+    """The options of a SET or GETEX."""
+
+    flags: set[bytes]
+    """The options without a value, such as NX, in upper case."""
+    unit: TimeUnit | None
+    """The unit of `amount`; None if there is no expiry option."""
+    amount: bytes
+    """The time itself, as the client sent it."""
+
+    def expire_at(self, now_ms: int, command: str) -> int:
+        """Return the expire time that the options give. Raise ReplyError if Redis refuses it."""
+        assert self.unit is not None, "the caller has looked"
+        return expiry_of_option(now_ms, self.amount, self.unit, command)
+
+
+def parse_options(args: Args, start: int, flags: Collection[bytes]) -> Options:
+    """Parse the options from position `start` on. Options may repeat; the last value wins.
+
+    Args:
+        args: The arguments of the command.
+        start: Position of the first option.
+        flags: The options that the command has besides EX, PX, EXAT and PXAT.
+
+    Raises:
+        ReplyError: There is an unknown option, or two options that exclude each other.
+    """
+    given: set[bytes] = set()
+    unit: TimeUnit | None = None
+    amount = b""
+    position = start
+    while position < len(args):
+        option = args[position].upper()
+        position += 1
+        if option in flags:
+            given.add(option)
+        elif unit in (None, TIME_UNITS.get(option)) and option in TIME_UNITS and position < len(args):
+            unit, amount = TIME_UNITS[option], args[position]
+            position += 1
+        else:
+            raise syntax_error()
+    if given >= {b"NX", b"XX"} or (unit is not None and given & {b"KEEPTTL", b"PERSIST"}):
+        raise syntax_error()
+    return Options(given, unit, amount)
 
 
 def expiry_of_option(now_ms: int, amount: bytes, unit: TimeUnit, command: str) -> int:
-    """Return the deadline that an option such as EX 10 means. The error text names the command.
+    """Return the expire time that an option such as EX 10 means. The error text names the command.
 
     Raises:
-        ReplyError: `amount` is no integer or not positive, or the deadline needs more than 64 bits.
+        ReplyError: `amount` is no integer or not positive, or the expire time needs more than 64 bits.
     """
     given = parse_int64(amount)
     expire_at = given * unit.scale
@@ -56,36 +102,64 @@ def expiry_of_option(now_ms: int, amount: bytes, unit: TimeUnit, command: str) -
 
 @command("EXPIRE", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
 def expire(ctx: Context, args: list[bytes]) -> int:
-    """Let a key expire after some seconds; return 1 if it does."""
+    """Set the TTL of a key in seconds; return 1 if it was set."""
     return _expire(ctx, args, TIME_UNITS[b"EX"], "expire")
 
 
 @command("PEXPIRE", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
 def pexpire(ctx: Context, args: list[bytes]) -> int:
-    """Let a key expire after some milliseconds; return 1 if it does."""
+    """Set the TTL of a key in milliseconds; return 1 if it was set."""
     return _expire(ctx, args, TIME_UNITS[b"PX"], "pexpire")
 
 
 @command("EXPIREAT", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
 def expireat(ctx: Context, args: list[bytes]) -> int:
-    """Let a key expire at a time in seconds; return 1 if it does."""
+    """Set the expire time of a key in Unix seconds; return 1 if it was set."""
     return _expire(ctx, args, TIME_UNITS[b"EXAT"], "expireat")
 
 
 @command("PEXPIREAT", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
 def pexpireat(ctx: Context, args: list[bytes]) -> int:
-    """Let a key expire at a time in milliseconds; return 1 if it does."""
+    """Set the expire time of a key in Unix milliseconds; return 1 if it was set."""
     return _expire(ctx, args, TIME_UNITS[b"PXAT"], "pexpireat")
 
 
 @command("PERSIST", arity=2, flags=WRITE | FAST, keys=FIRST, work=1)
 def persist(ctx: Context, args: list[bytes]) -> int:
-    """Remove the deadline of a key; return 1 if there was one."""
+    """Remove the TTL of a key; return 1 if there was one."""
     return int(remove_ttl(ctx, args[1]))
 
 
+@command("TTL", arity=2, flags=READONLY | FAST, keys=FIRST)
+def ttl(ctx: Context, args: list[bytes]) -> int:
+    """Return the TTL of a key in seconds, rounded to the nearest."""
+    return to_seconds(pttl(ctx, args))
+
+
+@command("PTTL", arity=2, flags=READONLY | FAST, keys=FIRST)
+def pttl(ctx: Context, args: list[bytes]) -> int:
+    """Return the TTL of a key in milliseconds."""
+    expire_at = pexpiretime(ctx, args)
+    return expire_at if expire_at < 0 else expire_at - ctx.now_ms
+
+
+@command("EXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
+def expiretime(ctx: Context, args: list[bytes]) -> int:
+    """Return the expire time of a key, in seconds, rounded to the nearest."""
+    return to_seconds(pexpiretime(ctx, args))
+
+
+@command("PEXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
+def pexpiretime(ctx: Context, args: list[bytes]) -> int:
+    """Return the expire time of a key, in milliseconds."""
+    record = ctx.find(args[1])
+    if record is None:
+        return NO_KEY
+    return record.expire_at or NO_EXPIRY
+
+
 def remove_ttl(ctx: Context, key: bytes) -> bool:
-    """Let a key never expire; return whether it had a deadline."""
+    """Remove the TTL of a key and notify; return whether it had one."""
     record = ctx.find(key)
     if record is None or record.expire_at == NO_EXPIRE_TIME:
         return False
@@ -95,7 +169,7 @@ def remove_ttl(ctx: Context, key: bytes) -> bool:
 
 
 def expire_key(ctx: Context, key: bytes, expire_at: int) -> None:
-    """Give a key a deadline. If the deadline has passed, delete the key."""
+    """Set the expire time of a key, or delete the key if that time has passed."""
     if expire_at <= ctx.now_ms:  # It may be 0, which would mean NO_EXPIRE_TIME, or negative.
         ctx.delete(key)
         ctx.notify(GENERIC_EVENT, "del", key)
@@ -104,36 +178,8 @@ def expire_key(ctx: Context, key: bytes, expire_at: int) -> None:
         ctx.notify(GENERIC_EVENT, "expire", key)
 
 
-@command("TTL", arity=2, flags=READONLY | FAST, keys=FIRST)
-def ttl(ctx: Context, args: list[bytes]) -> int:
-    """Return the time until a key expires, in seconds, rounded to the nearest."""
-    return to_seconds(pttl(ctx, args))
-
-
-@command("PTTL", arity=2, flags=READONLY | FAST, keys=FIRST)
-def pttl(ctx: Context, args: list[bytes]) -> int:
-    """Return the time until a key expires, in milliseconds."""
-    expire_at = pexpiretime(ctx, args)
-    return expire_at if expire_at < 0 else expire_at - ctx.now_ms
-
-
-@command("EXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
-def expiretime(ctx: Context, args: list[bytes]) -> int:
-    """Return the deadline of a key, in seconds, rounded to the nearest."""
-    return to_seconds(pexpiretime(ctx, args))
-
-
-@command("PEXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
-def pexpiretime(ctx: Context, args: list[bytes]) -> int:
-    """Return the deadline of a key, in milliseconds."""
-    record = ctx.find(args[1])
-    if record is None:
-        return NO_KEY
-    return record.expire_at or NO_EXPIRY
-
-
 def _expire(ctx: Context, args: list[bytes], unit: TimeUnit, command: str) -> int:
-    """Give a key a deadline if the conditions allow it; return 1 if so."""
+    """Give a key an expire time if the conditions allow it; return 1 if so."""
     conditions = parse_conditions(args[3:])
     expire_at = parse_int64(args[2]) * unit.scale
     if not INT64_MIN <= expire_at <= INT64_MAX:
@@ -156,7 +202,7 @@ def to_seconds(time_ms: int) -> int:
 
 
 def parse_conditions(options: Sequence[bytes]) -> frozenset[bytes]:
-    """Return the options NX, XX, GT and LT of EXPIRE, which must fit together."""
+    """Return the options NX, XX, GT and LT of EXPIRE, which must be compatible."""
     conditions = frozenset(option.upper() for option in options)
     if not conditions:
         return conditions
@@ -171,7 +217,7 @@ def parse_conditions(options: Sequence[bytes]) -> frozenset[bytes]:
 
 
 def holds(conditions: frozenset[bytes], current: int, wanted: int) -> bool:
-    """Tell whether every condition allows `wanted` in place of `current`. No deadline is the latest one."""
+    """Tell whether every condition allows `wanted` in place of `current`. No TTL counts as infinite."""
     if not conditions:
         return True
     has_ttl = current != NO_EXPIRE_TIME
@@ -182,52 +228,3 @@ def holds(conditions: frozenset[bytes], current: int, wanted: int) -> bool:
     if b"GT" in conditions and (not has_ttl or wanted <= current):
         return False
     return not (b"LT" in conditions and has_ttl and wanted >= current)
-
-
-# The options of SET and GETEX: words such as NX, and a time at which the key expires.
-
-
-class Options(NamedTuple):
-    """The options of one command."""
-
-    words: set[bytes]
-    """Upper-case."""
-    unit: TimeUnit | None
-    """Of the time; None if no time is given."""
-    amount: bytes
-    """The time itself, as the client sent it."""
-
-    def expire_at(self, now_ms: int, command: str) -> int:
-        """Return the deadline that the time means. Raise ReplyError if Redis refuses the time."""
-        assert self.unit is not None, "the caller has looked"
-        return expiry_of_option(now_ms, self.amount, self.unit, command)
-
-
-def parse_options(args: Args, start: int, words: Collection[bytes]) -> Options:
-    """Parse the options from position `start` on. Options may repeat; the last time counts.
-
-    Args:
-        args: The words of the command.
-        start: Position of the first option.
-        words: The options that the command has besides EX, PX, EXAT and PXAT.
-
-    Raises:
-        ReplyError: There is an unknown option, or two options that exclude each other.
-    """
-    given: set[bytes] = set()
-    unit: TimeUnit | None = None
-    amount = b""
-    position = start
-    while position < len(args):
-        option = args[position].upper()
-        position += 1
-        if option in words:
-            given.add(option)
-        elif unit in (None, TIME_UNITS.get(option)) and option in TIME_UNITS and position < len(args):
-            unit, amount = TIME_UNITS[option], args[position]
-            position += 1
-        else:
-            raise syntax_error()
-    if given >= {b"NX", b"XX"} or (unit is not None and given & {b"KEEPTTL", b"PERSIST"}):
-        raise syntax_error()
-    return Options(given, unit, amount)

@@ -86,7 +86,7 @@ class _Entry:
         return None if NO_EXPIRE_TIME < found.expire_at <= self.now_ms else found
 
     def put(self, key: bytes, string: _String | None, database: int | None = None) -> None:
-        """Store a string. None, or a deadline that is over, deletes the key."""
+        """Store a string. None, or an expire time in the past, deletes the key."""
         database = self.database if database is None else database
         data = self.databases[database]
         record = None
@@ -148,11 +148,11 @@ def _set(entry: _Entry, args: Args) -> None:
     key = args[1]
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
     expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry.now_ms, "set")
-    if b"GET" in options.words:
+    if b"GET" in options.flags:
         entry.find(key)
-    if (b"NX" in options.words and entry.find(key)) or (b"XX" in options.words and not entry.find(key)):
+    if (b"NX" in options.flags and entry.find(key)) or (b"XX" in options.flags and not entry.find(key)):
         return
-    if b"KEEPTTL" in options.words:
+    if b"KEEPTTL" in options.flags:
         entry.replace(key, args[2])
     else:
         entry.put(key, _String(args[2], expire_at))
@@ -177,7 +177,7 @@ def _getex(entry: _Entry, args: Args) -> None:
     _require(entry.find(args[1]))
     if options.unit is not None:
         entry.set_expiry(args[1], options.expire_at(entry.now_ms, "getex"))
-    elif options.words:
+    elif options.flags:
         entry.set_expiry(args[1], NO_EXPIRE_TIME)
 
 
@@ -266,7 +266,7 @@ def _copy(entry: _Entry, args: Args) -> None:
 
 
 def _flush(entry: _Entry, args: Args, *, everything: bool = False) -> None:
-    _require([word.upper() for word in args[1:]] in ([], [b"ASYNC"], [b"SYNC"]))
+    _require([arg.upper() for arg in args[1:]] in ([], [b"ASYNC"], [b"SYNC"]))
     for data in entry.databases if everything else [entry.databases[entry.database]]:
         if data.count:
             data.clear()

@@ -3,7 +3,7 @@
     library name       the code, and its functions
     "@" function name  the library that has it, and the flags
 
-They lie beside the scripts (`keyspace/system_tables.py`).
+They are stored in a system table, like the script cache (`keyspace/system_tables.py`).
 """
 
 from collections.abc import Iterator, Mapping
@@ -114,10 +114,10 @@ _decode_function: Final = msgspec.msgpack.Decoder(tuple[bytes, bytes, list[str]]
 @command("FUNCTION|LOAD", arity=-3, flags=WRITE | DENY_OOM | NO_SCRIPT)
 def load(ctx: Context, args: Args) -> Reply:
     """Load a library; return its name."""
-    options = [word.upper() for word in args[2:-1]]
-    for word, option in zip(args[2:-1], options, strict=True):
+    options = [arg.upper() for arg in args[2:-1]]
+    for arg, option in zip(args[2:-1], options, strict=True):
         if option != b"REPLACE":
-            raise ReplyError("ERR", f"Unknown option given: {quoted(word)}")
+            raise ReplyError("ERR", f"Unknown option given: {quoted(arg)}")
     return _load(ctx, args[-1], replace=bool(options))
 
 
@@ -225,7 +225,7 @@ def fcall(ctx: Context, args: Args) -> Reply:
 
 @command("FCALL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
 def fcall_ro(ctx: Context, args: Args) -> Reply:
-    """Call a function that only reads, on this node."""
+    """Call a read-only function on this node."""
     return _call(ctx, args, must_read=True)
 
 
@@ -262,7 +262,7 @@ def _call(ctx: Context, args: Args, *, must_read: bool) -> Reply:
 
 
 def only_reads(scripting: Scripting, args: Args) -> bool:
-    """Tell whether the script or the function of a command says that it only reads."""
+    """Tell whether the script or the function of a command is declared read-only."""
     name, text = args[0].upper(), args[1]
     if name == b"FCALL":
         function = scripting.libraries.get(_key_of(text))
@@ -357,7 +357,7 @@ def _find(texts: SystemTable, name: bytes) -> _Stored | None:
 
 
 def _key_of(function: bytes) -> bytes:
-    """Return where a function is found. Names ignore case."""
+    """Return the table key of a function. Names ignore case."""
     return b"@" + function.lower()
 
 

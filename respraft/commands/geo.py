@@ -1,7 +1,10 @@
-"""Geo commands: places on the earth, kept as members of a sorted set.
+"""Geo commands: positions on the earth, stored as members of a sorted set.
 
-The score of a member is its *cell*: 26 bits of latitude and 26 bits of longitude in turn, longitude first.
-Near places often share the first bits, so a search looks at nine ranges of scores at most (`geo.py`).
+The score of a member is its *cell*, a geohash: 26 bits of longitude interleaved with 26 bits of latitude,
+longitude first. Nearby positions often share a prefix.
+
+A search reads the cell of its centre and the eight neighbours, at a precision at which they cover the whole
+circle or box. Each cell is one range of scores. Without ASC or DESC, results come in Redis's order of cells.
 """
 
 import math
@@ -27,7 +30,7 @@ _SIZE: Final = 1 << STEPS
 _CELLS: Final = 1 << 2 * STEPS
 
 LATITUDE_MAX: Final = 85.05112878
-"""The poles are outside, as on a square map."""
+"""The limit of the Web Mercator projection, which excludes the poles."""
 
 EARTH_RADIUS_M: Final = 6372797.560856
 METRES: Final = {b"M": 1.0, b"KM": 1000.0, b"FT": 0.3048, b"MI": 1609.34}
@@ -36,186 +39,27 @@ _ALPHABET: Final = "0123456789bcdefghjkmnpqrstuvwxyz"
 _HASH_LETTERS: Final = 11
 
 
-class Point(NamedTuple):
-    """A place, in degrees."""
-
-    longitude: float
-    latitude: float
-
-
-@command("GEOADD", arity=-5, flags=WRITE | DENY_OOM, keys=FIRST, work=4)
-def geoadd(ctx: Context, args: Args) -> Reply:
-    """Add places, or move them."""
-    first = 2
-    while first < len(args) and args[first].upper() in (b"NX", b"XX", b"CH"):
-        first += 1
-    options = {word.upper() for word in args[2:first]}
-    if (len(args) - first) % 3 or {b"NX", b"XX"} <= options:
-        raise syntax_error()
-    pairs: list[bytes] = []
-    for at in range(first, len(args), 3):
-        pairs += (b"%d" % cell_of(parse_point(args[at], args[at + 1])), args[at + 2])
-    return zadd(ctx, [b"ZADD", args[1], *args[2:first], *pairs])
-
-
-@command("GEOPOS", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
-def geopos(ctx: Context, args: Args) -> list[list[Decimal] | NullArray]:
-    """Return the longitude and latitude of members."""
-    ctx.spend(len(args))
-    scores = ctx.open(SortedSet, args[1]).scores(args[2:])
-    return [NULL_ARRAY if score is None else coordinates(score) for score in scores]
-
-
-@command("GEOHASH", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
-def geohash(ctx: Context, args: Args) -> list[bytes | None]:
-    """Return members in the notation of geohash.org."""
-    ctx.spend(len(args))
-    scores = ctx.open(SortedSet, args[1]).scores(args[2:])
-    return [None if score is None else _letters(point_of(int(score))) for score in scores]
-
-
-@command("GEODIST", arity=-4, flags=READONLY, keys=FIRST, work=20)
-def geodist(ctx: Context, args: Args) -> bytes | None:
-    """Return the distance of two members."""
-    if len(args) > 5:
-        raise syntax_error()
-    unit = parse_unit(args[4]) if len(args) == 5 else 1.0
-    first, second = ctx.open(SortedSet, args[1]).scores(args[2:4])
-    if first is None or second is None:
-        return None
-    return format_distance(distance_m(point_of(int(first)), point_of(int(second))) / unit)
-
-
-def parse_point(longitude: bytes, latitude: bytes) -> Point:
-    """Return a place. Raises ReplyError if it is not on the map."""
-    point = Point(parse_double(longitude), parse_double(latitude))
-    if abs(point.longitude) > 180 or abs(point.latitude) > LATITUDE_MAX:
-        raise ReplyError("ERR", f"invalid longitude,latitude pair {point.longitude:f},{point.latitude:f}")
-    return point
-
-
-def parse_unit(word: bytes) -> float:
-    """Return how many metres a unit has."""
-    metres = METRES.get(word.upper())
-    if metres is None:
-        raise ReplyError("ERR", "unsupported unit provided. please use M, KM, FT, MI")
-    return metres
-
-
-def coordinates(score: float) -> list[Decimal]:
-    """Return the place of a score as replies show it."""
-    point = point_of(int(score))
-    return [Decimal(format_long_double(Fraction(degrees))) for degrees in point]
-
-
-def format_distance(distance: float) -> bytes:
-    """Return a distance as replies show it."""
-    return b"%.4f" % distance
-
-
-def cell_of(point: Point, latitude_max: float = LATITUDE_MAX, steps: int = STEPS) -> int:
-    """Return the cell of a place."""
-    x = int((point.longitude + 180) / 360 * (1 << steps))
-    y = int((point.latitude + latitude_max) / (2 * latitude_max) * (1 << steps))
-    return _spread(x) << 1 | _spread(y)
-
-
-def beside(cell: int, steps: int, east: int, north: int) -> int:
-    """Return the cell so many cells to the east and to the north. The map has no edge: it comes round.
-
-    The last meridian and parallel lie behind the last cell, and stay there unless one moves.
-    """
-    (x, y), size = _gather(cell), 1 << steps
-    x = (x + east) % size if east else x
-    y = (y + north) % size if north else y
-    return _spread(x) << 1 | _spread(y)
-
-
-def area_of(cell: int, steps: int = STEPS) -> tuple[Point, Point]:
-    """Return the south-western and the north-eastern corner of a cell."""
-    (x, y), size = _gather(cell), 1 << steps
-    low = Point(-180 + x / size * 360, -LATITUDE_MAX + y / size * 2 * LATITUDE_MAX)
-    high = Point(-180 + (x + 1) / size * 360, -LATITUDE_MAX + (y + 1) / size * 2 * LATITUDE_MAX)
-    return low, high
-
-
-def point_of(cell: int) -> Point:
-    """Return the middle of a cell. Searches call this for each member."""
-    x, y = _gather(cell)
-    west, east = -180 + x / _SIZE * 360, -180 + (x + 1) / _SIZE * 360
-    south = -LATITUDE_MAX + y / _SIZE * 2 * LATITUDE_MAX
-    north = -LATITUDE_MAX + (y + 1) / _SIZE * 2 * LATITUDE_MAX
-    longitude, latitude = (west + east) / 2, (south + north) / 2
-    if 0 <= cell < _CELLS:
-        return Point(longitude, latitude)
-    return Point(max(-180.0, min(180.0, longitude)), max(-LATITUDE_MAX, min(LATITUDE_MAX, latitude)))
-
-
-def distance_m(first: Point, second: Point) -> float:
-    """Return the distance of two places in metres, on a sphere."""
-    return distances_from(first)(second)
-
-
-def distances_from(first: Point) -> Callable[[Point], float]:
-    """Return a function that returns how far another place is, in metres."""
-    longitude_1, latitude_1 = math.radians(first.longitude), math.radians(first.latitude)
-    cosine_1 = math.cos(latitude_1)
-    asin, cos, radians, sin, sqrt = math.asin, math.cos, math.radians, math.sin, math.sqrt
-
-    def distance(second: Point) -> float:
-        longitude_2, latitude_2 = second
-        latitude_2 = radians(latitude_2)
-        u = sin((latitude_2 - latitude_1) / 2)
-        v = sin((radians(longitude_2) - longitude_1) / 2)
-        return 2 * EARTH_RADIUS_M * asin(sqrt(u * u + cosine_1 * cos(latitude_2) * v * v))
-
-    return distance
-
-
-def _letters(point: Point) -> bytes:
-    """Return the geohash of a place. Other than in scores, latitudes go from -90 to 90 there."""
-    cell = cell_of(point, latitude_max=90)
-    shifts = [2 * STEPS - 5 * (place + 1) for place in range(_HASH_LETTERS)]
-    # 52 bits are enough for 10 letters. Redis's last letter is always 0.
-    return "".join(_ALPHABET[cell >> shift & 31 if shift >= 0 else 0] for shift in shifts).encode("ascii")
-
-
-def _spread(number: int) -> int:
-    """Put a zero bit in front of each bit."""
-    return int(f"{number:b}", 4)
-
-
-def _gather(cell: int) -> tuple[int, int]:
-    """Return the bits of the longitude, and those of the latitude."""
-    if cell < 0:  # The score of another command.
-        return int(f"{cell >> 1:b}"[::-1][::2][::-1], 2), int(f"{cell:b}"[::-1][::2][::-1], 2)
-    digits = f"{cell:052b}"
-    if len(digits) % 2:
-        digits = "0" + digits
-    return int(digits[::2], 2), int(digits[1::2], 2)
-
-
-# GEOSEARCH and its older forms: the members of a sorted set that lie in a circle or a rectangle.
-#
-# A search looks at the cell around its centre and the eight cells beside it, which are large enough to hold
-# the whole shape. Each cell is one range of scores. Results come in the order of the cells unless the client
-# asks for another one; it is the order of Redis.
-
-
 STORED_DIGITS: Final = 12
 """Digits of a distance that is stored. The last digits of a sine may differ between processors, and the
 state must not."""
 
 _MERCATOR_M: Final = 20037726.37
-"""Half of the earth's girth on the map."""
+"""Half of the earth's circumference on the map."""
 
 _NEIGHBOURS: Final = ((0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1))
 """The cells of a search, by their distance to the east and to the north, in Redis's order."""
 
 
+class Point(NamedTuple):
+    """A position, in degrees."""
+
+    longitude: float
+    latitude: float
+
+
 @dataclass(slots=True)
 class Search:
-    """What a command asks for."""
+    """The parsed arguments of a search."""
 
     name: str
     centre: Point | None = None
@@ -252,9 +96,52 @@ class Found(NamedTuple):
 
 
 def _store_key(args: Args) -> list[bytes]:
-    """Return the key behind STORE or STOREDIST, if there is one."""
-    names = [place for place, word in enumerate(args[:-1]) if word.upper() in (b"STORE", b"STOREDIST")]
+    """Return the key after STORE or STOREDIST, if there is one."""
+    names = [place for place, arg in enumerate(args[:-1]) if arg.upper() in (b"STORE", b"STOREDIST")]
     return [args[names[-1] + 1]] if names else []
+
+
+@command("GEOADD", arity=-5, flags=WRITE | DENY_OOM, keys=FIRST, work=4)
+def geoadd(ctx: Context, args: Args) -> Reply:
+    """Add members with their positions, or move them."""
+    first = 2
+    while first < len(args) and args[first].upper() in (b"NX", b"XX", b"CH"):
+        first += 1
+    options = {arg.upper() for arg in args[2:first]}
+    if (len(args) - first) % 3 or {b"NX", b"XX"} <= options:
+        raise syntax_error()
+    pairs: list[bytes] = []
+    for at in range(first, len(args), 3):
+        pairs += (b"%d" % cell_of(parse_point(args[at], args[at + 1])), args[at + 2])
+    return zadd(ctx, [b"ZADD", args[1], *args[2:first], *pairs])
+
+
+@command("GEOPOS", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
+def geopos(ctx: Context, args: Args) -> list[list[Decimal] | NullArray]:
+    """Return the longitude and latitude of members."""
+    ctx.spend(len(args))
+    scores = ctx.open(SortedSet, args[1]).scores(args[2:])
+    return [NULL_ARRAY if score is None else coordinates(score) for score in scores]
+
+
+@command("GEOHASH", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
+def geohash(ctx: Context, args: Args) -> list[bytes | None]:
+    """Return members in the notation of geohash.org."""
+    ctx.spend(len(args))
+    scores = ctx.open(SortedSet, args[1]).scores(args[2:])
+    return [None if score is None else _letters(point_of(int(score))) for score in scores]
+
+
+@command("GEODIST", arity=-4, flags=READONLY, keys=FIRST, work=20)
+def geodist(ctx: Context, args: Args) -> bytes | None:
+    """Return the distance of two members."""
+    if len(args) > 5:
+        raise syntax_error()
+    unit = parse_unit(args[4]) if len(args) == 5 else 1.0
+    first, second = ctx.open(SortedSet, args[1]).scores(args[2:4])
+    if first is None or second is None:
+        return None
+    return format_distance(distance_m(point_of(int(first)), point_of(int(second))) / unit)
 
 
 @command("GEOSEARCH", arity=-7, flags=READONLY, keys=FIRST, work=24)
@@ -272,8 +159,8 @@ def geosearchstore(ctx: Context, args: Args) -> int:
 @command("GEORADIUS", arity=-6, flags=WRITE | DENY_OOM, keys=FIRST, more_keys=_store_key, work=20)
 @command("GEORADIUS_RO", arity=-6, flags=READONLY, keys=FIRST, work=20)
 def georadius(ctx: Context, args: Args) -> list[object] | int:
-    """Return or store the members around a place."""
-    ctx.open(SortedSet, args[1])  # Another type is refused before the place is looked at.
+    """Return or store the members around a position."""
+    ctx.open(SortedSet, args[1])  # WRONGTYPE takes precedence over a bad position.
     centre = parse_point(args[2], args[3])
     search = _parse(ctx, args, args[1], 6, centre=centre, radius_at=4)
     return _replies(ctx, search, args[1]) if search.target is None else _store(ctx, search, args[1])
@@ -286,6 +173,115 @@ def georadiusbymember(ctx: Context, args: Args) -> list[object] | int:
     centre = _point_of_member(ctx, args[1], args[2])
     search = _parse(ctx, args, args[1], 5, centre=centre, radius_at=3)
     return _replies(ctx, search, args[1]) if search.target is None else _store(ctx, search, args[1])
+
+
+def parse_point(longitude: bytes, latitude: bytes) -> Point:
+    """Return a position. Raises ReplyError if it is not on the map."""
+    point = Point(parse_double(longitude), parse_double(latitude))
+    if abs(point.longitude) > 180 or abs(point.latitude) > LATITUDE_MAX:
+        raise ReplyError("ERR", f"invalid longitude,latitude pair {point.longitude:f},{point.latitude:f}")
+    return point
+
+
+def parse_unit(arg: bytes) -> float:
+    """Return how many metres a unit has."""
+    metres = METRES.get(arg.upper())
+    if metres is None:
+        raise ReplyError("ERR", "unsupported unit provided. please use M, KM, FT, MI")
+    return metres
+
+
+def coordinates(score: float) -> list[Decimal]:
+    """Return the position of a score as replies show it."""
+    point = point_of(int(score))
+    return [Decimal(format_long_double(Fraction(degrees))) for degrees in point]
+
+
+def format_distance(distance: float) -> bytes:
+    """Return a distance as replies show it."""
+    return b"%.4f" % distance
+
+
+def cell_of(point: Point, latitude_max: float = LATITUDE_MAX, steps: int = STEPS) -> int:
+    """Return the cell of a position."""
+    x = int((point.longitude + 180) / 360 * (1 << steps))
+    y = int((point.latitude + latitude_max) / (2 * latitude_max) * (1 << steps))
+    return _spread(x) << 1 | _spread(y)
+
+
+def beside(cell: int, steps: int, east: int, north: int) -> int:
+    """Return the cell that is `east` and `north` cells away. The map wraps around.
+
+    The last meridian and parallel lie past the last cell, and stay there if the offset is 0.
+    """
+    (x, y), size = _gather(cell), 1 << steps
+    x = (x + east) % size if east else x
+    y = (y + north) % size if north else y
+    return _spread(x) << 1 | _spread(y)
+
+
+def area_of(cell: int, steps: int = STEPS) -> tuple[Point, Point]:
+    """Return the south-western and the north-eastern corner of a cell."""
+    (x, y), size = _gather(cell), 1 << steps
+    low = Point(-180 + x / size * 360, -LATITUDE_MAX + y / size * 2 * LATITUDE_MAX)
+    high = Point(-180 + (x + 1) / size * 360, -LATITUDE_MAX + (y + 1) / size * 2 * LATITUDE_MAX)
+    return low, high
+
+
+def point_of(cell: int) -> Point:
+    """Return the middle of a cell. Searches call this for each member."""
+    x, y = _gather(cell)
+    west, east = -180 + x / _SIZE * 360, -180 + (x + 1) / _SIZE * 360
+    south = -LATITUDE_MAX + y / _SIZE * 2 * LATITUDE_MAX
+    north = -LATITUDE_MAX + (y + 1) / _SIZE * 2 * LATITUDE_MAX
+    longitude, latitude = (west + east) / 2, (south + north) / 2
+    if 0 <= cell < _CELLS:
+        return Point(longitude, latitude)
+    return Point(max(-180.0, min(180.0, longitude)), max(-LATITUDE_MAX, min(LATITUDE_MAX, latitude)))
+
+
+def distance_m(first: Point, second: Point) -> float:
+    """Return the distance of two positions in metres, on a sphere."""
+    return distances_from(first)(second)
+
+
+def distances_from(first: Point) -> Callable[[Point], float]:
+    """Return a function that returns the distance from `first`, in metres."""
+    longitude_1, latitude_1 = math.radians(first.longitude), math.radians(first.latitude)
+    cosine_1 = math.cos(latitude_1)
+    asin, cos, radians, sin, sqrt = math.asin, math.cos, math.radians, math.sin, math.sqrt
+
+    def distance(second: Point) -> float:
+        longitude_2, latitude_2 = second
+        latitude_2 = radians(latitude_2)
+        u = sin((latitude_2 - latitude_1) / 2)
+        v = sin((radians(longitude_2) - longitude_1) / 2)
+        return 2 * EARTH_RADIUS_M * asin(sqrt(u * u + cosine_1 * cos(latitude_2) * v * v))
+
+    return distance
+
+
+def _letters(point: Point) -> bytes:
+    """Return the standard geohash of a position. Unlike a score, it has latitudes from -90 to 90."""
+    cell = cell_of(point, latitude_max=90)
+    shifts = [2 * STEPS - 5 * (place + 1) for place in range(_HASH_LETTERS)]
+    # 52 bits are enough for 10 letters. Redis's last letter is always 0.
+    return "".join(_ALPHABET[cell >> shift & 31 if shift >= 0 else 0] for shift in shifts).encode("ascii")
+
+
+def _spread(number: int) -> int:
+    """Put a zero bit in front of each bit."""
+    return int(f"{number:b}", 4)
+
+
+def _gather(cell: int) -> tuple[int, int]:
+    """Return the bits of the longitude, and those of the latitude."""
+    if cell < 0:  # A score that GEOADD did not write.
+        return int(f"{cell >> 1:b}"[::-1][::2][::-1], 2), int(f"{cell:b}"[::-1][::2][::-1], 2)
+    digits = f"{cell:052b}"
+    if len(digits) % 2:
+        digits = "0" + digits
+    return int(digits[::2], 2), int(digits[1::2], 2)
 
 
 def _replies(ctx: Context, search: Search, key: bytes) -> list[object]:
@@ -375,7 +371,7 @@ def _ranges(search: Search, centre: Point) -> Iterator[tuple[int, int]]:
         ):
             continue  # The shape ends inside the middle cell.
         other = beside(cell, steps, east, north)
-        if other != last:  # Few and large cells come round to themselves.
+        if other != last:  # Large cells can wrap around to themselves.
             last = other
             shift = 2 * (STEPS - steps)
             yield other << shift, (other + 1) << shift
@@ -411,7 +407,7 @@ def _bounds(search: Search, centre: Point) -> tuple[Point, Point]:
 
 
 def _neighbourhood(centre: Point, steps: int) -> tuple[Point, Point]:
-    """Return the corners of the nine cells around a place."""
+    """Return the corners of the nine cells around a position."""
     cell = cell_of(centre, steps=steps)
     west, south = area_of(beside(cell, steps, -1, 0), steps)[0], area_of(beside(cell, steps, 0, -1), steps)[0]
     east, north = area_of(beside(cell, steps, 1, 0), steps)[1], area_of(beside(cell, steps, 0, 1), steps)[1]
@@ -428,7 +424,7 @@ def _covers(low: Point, high: Point, west_south: Point, east_north: Point) -> bo
 
 
 def _point_of_member(ctx: Context, key: bytes, member: bytes) -> Point | None:
-    """Return the place of a member; None if there is no such key."""
+    """Return the position of a member; None if there is no such key."""
     places = ctx.open(SortedSet, key)
     if places.empty:
         return None
@@ -473,43 +469,43 @@ def _parse(
     name = args[0].upper().decode("ascii")
     shown = args[0].decode("ascii")
     search = Search(name, centre=centre, target=target)
-    ctx.open(SortedSet, key)  # Another type is refused before the options are looked at.
+    ctx.open(SortedSet, key)  # WRONGTYPE takes precedence over bad options.
     if radius_at and centre is not None:
         _parse_radius(search, args[radius_at], args[radius_at + 1])
     # The options that set the origin and the shape. If an option is repeated, its last value is used.
     origin = shape = args[0] if radius_at else b""
     at = first
     while at < len(args):
-        word, left = args[at].upper(), len(args) - at - 1
+        arg, left = args[at].upper(), len(args) - at - 1
         taken = 1
-        if word in (b"WITHDIST", b"WITHHASH", b"WITHCOORD"):
-            search.with_distance |= word == b"WITHDIST"
-            search.with_cell |= word == b"WITHHASH"
-            search.with_point |= word == b"WITHCOORD"
-        elif word in (b"ASC", b"DESC"):
-            search.order = word
-        elif word == b"ANY":
+        if arg in (b"WITHDIST", b"WITHHASH", b"WITHCOORD"):
+            search.with_distance |= arg == b"WITHDIST"
+            search.with_cell |= arg == b"WITHHASH"
+            search.with_point |= arg == b"WITHCOORD"
+        elif arg in (b"ASC", b"DESC"):
+            search.order = arg
+        elif arg == b"ANY":
             search.any = True
-        elif word == b"COUNT" and left:
+        elif arg == b"COUNT" and left:
             search.count = parse_int64(args[at + 1])
             if search.count <= 0:
                 raise ReplyError("ERR", "COUNT must be > 0")
             taken = 2
-        elif word in (b"STORE", b"STOREDIST") and radius_at and not name.endswith("_RO") and left:
-            search.target, search.stores_distance = args[at + 1], word == b"STOREDIST"
+        elif arg in (b"STORE", b"STOREDIST") and radius_at and not name.endswith("_RO") and left:
+            search.target, search.stores_distance = args[at + 1], arg == b"STOREDIST"
             taken = 2
-        elif word == b"STOREDIST" and name == "GEOSEARCHSTORE":
+        elif arg == b"STOREDIST" and name == "GEOSEARCHSTORE":
             search.stores_distance = True
-        elif word == b"FROMMEMBER" and left and _may_follow(ctx, origin, word):
-            search.centre, origin, taken = _point_of_member(ctx, key, args[at + 1]), word, 2
-        elif word == b"FROMLONLAT" and left >= 2 and _may_follow(ctx, origin, word):
-            search.centre, origin, taken = parse_point(args[at + 1], args[at + 2]), word, 3
-        elif word == b"BYRADIUS" and left >= 2 and _may_follow(ctx, shape, word):
+        elif arg == b"FROMMEMBER" and left and _may_follow(ctx, origin, arg):
+            search.centre, origin, taken = _point_of_member(ctx, key, args[at + 1]), arg, 2
+        elif arg == b"FROMLONLAT" and left >= 2 and _may_follow(ctx, origin, arg):
+            search.centre, origin, taken = parse_point(args[at + 1], args[at + 2]), arg, 3
+        elif arg == b"BYRADIUS" and left >= 2 and _may_follow(ctx, shape, arg):
             _parse_radius(search, args[at + 1], args[at + 2])
-            shape, taken = word, 3
-        elif word == b"BYBOX" and left >= 3 and _may_follow(ctx, shape, word):
+            shape, taken = arg, 3
+        elif arg == b"BYBOX" and left >= 3 and _may_follow(ctx, shape, arg):
             _parse_box(search, args[at + 1], args[at + 2], args[at + 3])
-            shape, taken = word, 4
+            shape, taken = arg, 4
         else:
             raise syntax_error()
         at += taken
@@ -523,7 +519,7 @@ def _may_follow(ctx: Context, earlier: bytes, option: bytes) -> bool:
 
 
 def _check(search: Search, shown: str, *, from_somewhere: bool, shaped: bool) -> None:
-    """Refuse options that do not go together."""
+    """Refuse incompatible options."""
     if search.target is not None and (search.with_distance or search.with_cell or search.with_point):
         name = search.name if search.name == "GEOSEARCHSTORE" else "STORE option in GEORADIUS"
         raise ReplyError("ERR", f"{name} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")

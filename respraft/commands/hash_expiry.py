@@ -1,7 +1,7 @@
-"""Deadlines of the fields of hashes: HEXPIRE, HTTL, HPERSIST and the rest, with the replies of Valkey 9.
+"""Hash field expiry: HEXPIRE, HTTL, HPERSIST and the rest, with the replies of Valkey 9.
 
-Redis has most of these commands since 7.4, with other error texts. A field is gone once the time has reached
-its deadline.
+Redis has most of these commands since 7.4, with other error texts. A field has expired once its expire time
+is reached.
 """
 
 from typing import Final
@@ -25,11 +25,11 @@ from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
 
 NO_FIELD: Final = NO_KEY
-"""What these commands say of a field that does not exist."""
+"""The reply for a field that does not exist."""
 _REFUSED: Final = 0
 _DONE: Final = 1
 _DELETED: Final = 2
-"""The deadline is not in the future, so the field is gone."""
+"""The expire time is not in the future, so the field is deleted."""
 
 _SET_OPTIONS: Final = (b"NX", b"XX", b"FNX", b"FXX", b"KEEPTTL")
 """Options of HSETEX. The first four: set only if the key, or all fields, are missing or present."""
@@ -37,31 +37,31 @@ _SET_OPTIONS: Final = (b"NX", b"XX", b"FNX", b"FXX", b"KEEPTTL")
 
 @command("HEXPIRE", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
 def hexpire(ctx: Context, args: Args) -> list[int]:
-    """Let fields expire after some seconds. Return what happened to each field."""
+    """Set the TTL of fields in seconds. Return what happened to each field."""
     return _expire(ctx, args, TIME_UNITS[b"EX"], "hexpire")
 
 
 @command("HPEXPIRE", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
 def hpexpire(ctx: Context, args: Args) -> list[int]:
-    """Let fields expire after some milliseconds. Return what happened to each field."""
+    """Set the TTL of fields in milliseconds. Return what happened to each field."""
     return _expire(ctx, args, TIME_UNITS[b"PX"], "hpexpire")
 
 
 @command("HEXPIREAT", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
 def hexpireat(ctx: Context, args: Args) -> list[int]:
-    """Let fields expire at a Unix time in seconds. Return what happened to each field."""
+    """Set the expire time of fields in Unix seconds. Return what happened to each field."""
     return _expire(ctx, args, TIME_UNITS[b"EXAT"], "hexpireat")
 
 
 @command("HPEXPIREAT", arity=-6, flags=WRITE | FAST, keys=FIRST, work=14, work_each=18)
 def hpexpireat(ctx: Context, args: Args) -> list[int]:
-    """Let fields expire at a Unix time in milliseconds. Return what happened to each field."""
+    """Set the expire time of fields in Unix milliseconds. Return what happened to each field."""
     return _expire(ctx, args, TIME_UNITS[b"PXAT"], "hpexpireat")
 
 
 @command("HPERSIST", arity=-5, flags=WRITE | FAST, keys=FIRST, work=22, work_each=18)
 def hpersist(ctx: Context, args: Args) -> list[int]:
-    """Take the deadlines of fields away. Return what happened to each field."""
+    """Remove the TTL of fields. Return what happened to each field."""
     fields = _parse_fields(args, 2)
     ctx.spend(len(fields))
     changed = ctx.open(Hash, args[1])
@@ -79,25 +79,25 @@ def hpersist(ctx: Context, args: Args) -> list[int]:
 
 @command("HTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def httl(ctx: Context, args: Args) -> list[int]:
-    """Return the time until each field expires, in seconds, rounded to the nearest."""
+    """Return the TTL of each field in seconds, rounded to the nearest."""
     return [to_seconds(left) for left in hpttl(ctx, args)]
 
 
 @command("HPTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hpttl(ctx: Context, args: Args) -> list[int]:
-    """Return the time until each field expires, in milliseconds."""
+    """Return the TTL of each field in milliseconds."""
     return [expire_at if expire_at < 0 else expire_at - ctx.now_ms for expire_at in hpexpiretime(ctx, args)]
 
 
 @command("HEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hexpiretime(ctx: Context, args: Args) -> list[int]:
-    """Return the deadline of each field, in seconds, rounded to the nearest."""
+    """Return the expire time of each field, in seconds, rounded to the nearest."""
     return [to_seconds(expire_at) for expire_at in hpexpiretime(ctx, args)]
 
 
 @command("HPEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hpexpiretime(ctx: Context, args: Args) -> list[int]:
-    """Return the deadline of each field, in milliseconds."""
+    """Return the expire time of each field, in milliseconds."""
     fields = _parse_fields(args, 2, refusal=syntax_error())
     ctx.spend(len(fields))
     found = ctx.open(Hash, args[1])
@@ -106,7 +106,7 @@ def hpexpiretime(ctx: Context, args: Args) -> list[int]:
 
 @command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
 def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
-    """Return the values of fields, and change their deadlines."""
+    """Return the values of fields, and change their TTL."""
     at = _find_fields(args, 2)
     options = parse_options(args[2:at], 0, (b"PERSIST",))
     fields = _parse_fields(args, at)
@@ -122,7 +122,7 @@ def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
             _set_expiry(ctx, changed, field, expire_at)
         if there:
             ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
-    elif options.words and any(changed.expire_at(field) for field in there):
+    elif options.flags and any(changed.expire_at(field) for field in there):
         for field in there:
             changed.set_expiry(field, NO_EXPIRE_TIME)
         ctx.save(args[1], changed, HASH_EVENT, "hpersist")
@@ -131,22 +131,22 @@ def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
 
 @command("HSETEX", arity=-6, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=60, work_each=30)
 def hsetex(ctx: Context, args: Args) -> int:
-    """Set fields with one deadline, if the conditions allow it; return 1 if so."""
+    """Set fields with one TTL, if the conditions allow it; return 1 if so."""
     at = _find_fields(args, 2)
     options = parse_options(args[2:at], 0, _SET_OPTIONS)
-    if options.words >= {b"FNX", b"FXX"}:
+    if options.flags >= {b"FNX", b"FXX"}:
         raise syntax_error()
-    pairs = _parse_fields(args, at, words_each=2)
+    pairs = _parse_fields(args, at, args_each=2)
     expire_at = NO_EXPIRE_TIME
     if options.unit is not None:
         expire_at = _parse_expiry(ctx, options.amount, options.unit, "hsetex")
     fields = pairs[::2]
     ctx.spend(len(fields))
     changed = ctx.open(Hash, args[1])
-    if not _allows(options.words, changed, fields):
+    if not _allows(options.flags, changed, fields):
         return 0
     for field, value in zip(fields, pairs[1::2], strict=True):
-        changed.put(field, value, keep_ttl=b"KEEPTTL" in options.words)
+        changed.put(field, value, keep_ttl=b"KEEPTTL" in options.flags)
     ctx.save(args[1], changed, HASH_EVENT, "hset")
     if options.unit is not None:
         for field in fields:
@@ -195,7 +195,7 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
 
 
 def _set_expiry(ctx: Context, changed: Hash, field: bytes, expire_at: int) -> int:
-    """Give a field that is there a deadline. Delete it if the deadline has passed."""
+    """Set the expire time of an existing field, or delete the field if that time has passed."""
     if expire_at <= ctx.now_ms:
         changed.remove(field)
         return _DELETED
@@ -204,49 +204,49 @@ def _set_expiry(ctx: Context, changed: Hash, field: bytes, expire_at: int) -> in
 
 
 def _event(ctx: Context, expire_at: int) -> str:
-    """Return the key event for fields that got a deadline."""
+    """Return the name of the keyspace notification for fields that got an expire time."""
     return "hexpired" if expire_at <= ctx.now_ms else "hexpire"
 
 
 def _expiry(found: Hash, field: bytes) -> int:
-    """Return the deadline of a field, NO_EXPIRY or NO_FIELD."""
+    """Return the expire time of a field, NO_EXPIRY or NO_FIELD."""
     if found.get(field) is None:
         return NO_FIELD
     return found.expire_at(field) or NO_EXPIRY
 
 
-def _allows(words: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
+def _allows(flags: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
     """Tell whether the conditions of HSETEX hold."""
-    if (b"NX" in words and not changed.empty) or (b"XX" in words and changed.empty):
+    if (b"NX" in flags and not changed.empty) or (b"XX" in flags and changed.empty):
         return False
     there = [changed.get(field) is not None for field in fields]
-    return not (b"FNX" in words and any(there)) and not (b"FXX" in words and not all(there))
+    return not (b"FNX" in flags and any(there)) and not (b"FXX" in flags and not all(there))
 
 
 def _parse_fields(
-    args: Args, at: int, *, words_each: int = 1, refusal: ReplyError | None = None
+    args: Args, at: int, *, args_each: int = 1, refusal: ReplyError | None = None
 ) -> list[bytes]:
-    """Return the words that follow FIELDS numfields.
+    """Return the arguments that follow FIELDS numfields.
 
     Args:
         args: The command.
         at: Where FIELDS must be.
-        words_each: 2 if each field is followed by its value.
+        args_each: 2 if each field is followed by its value.
         refusal: The error for a wrong number of fields, if it is not the usual one.
     """
     if args[at].upper() != b"FIELDS":
         raise syntax_error()
-    words = args[at + 2 :]
-    if not words:
+    rest = args[at + 2 :]
+    if not rest:
         raise refusal or _wrong_number()
     number = parse_int64(args[at + 1])
-    if number < 1 or number * words_each != len(words):
+    if number < 1 or number * args_each != len(rest):
         raise refusal or _wrong_number()
-    return words
+    return rest
 
 
 def _find_fields(args: Args, start: int) -> int:
-    """Return where the word FIELDS is."""
+    """Return the position of the argument FIELDS."""
     for at in range(start, len(args)):
         if args[at].upper() == b"FIELDS":
             return at
@@ -254,7 +254,7 @@ def _find_fields(args: Args, start: int) -> int:
 
 
 def _parse_expiry(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
-    """Return the deadline that a command asks for. It may be in the past."""
+    """Return the expire time that a command asks for. It may be in the past."""
     given = parse_int64(amount)
     expire_at = given * unit.scale + (ctx.now_ms if unit.relative else 0)
     if given < 0 or expire_at > INT64_MAX:

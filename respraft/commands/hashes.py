@@ -1,6 +1,6 @@
-"""Hashes: HSET, HGET, HDEL and the rest of the family.
+"""Hashes: HSET, HGET, HDEL and the rest of the command group.
 
-`hash_expiry.py` has the commands that give fields a deadline.
+`hash_expiry.py` has the commands that give fields a TTL.
 """
 
 from fractions import Fraction
@@ -121,7 +121,7 @@ def hvals(ctx: Context, args: Args) -> list[bytes]:
 
 @command("HINCRBY", arity=4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=5)
 def hincrby(ctx: Context, args: Args) -> int:
-    """Add to an integer; return the sum. The deadline of the field stays."""
+    """Add to an integer; return the sum. The TTL of the field stays."""
     increment = parse_int64(args[3])
     changed = ctx.open(Hash, args[1])
     value = changed.get(args[2])
@@ -138,7 +138,7 @@ def hincrby(ctx: Context, args: Args) -> int:
 
 @command("HINCRBYFLOAT", arity=4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=12)
 def hincrbyfloat(ctx: Context, args: Args) -> bytes:
-    """Add to a number; return the sum. The deadline of the field stays."""
+    """Add to a number; return the sum. The TTL of the field stays."""
     increment = parse_long_double(args[3])
     if increment is None:
         raise ReplyError("ERR", "value is NaN or Infinity")
@@ -161,7 +161,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
 def hscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some fields with their values."""
     cursor, items = scan_elements(ctx, args, Hash, itemgetter(0))
-    return [cursor, [word for item in items for word in item]]
+    return [cursor, [part for item in items for part in item]]
 
 
 @command("HRANDFIELD", arity=-2, flags=READONLY, keys=FIRST, work=5)
@@ -181,7 +181,7 @@ def hrandfield(ctx: Context, args: Args) -> bytes | list[bytes] | Pairs | None:
 
 
 def _put_all(ctx: Context, args: Args) -> int:
-    """Put the pairs behind the key into a hash; return how many fields are new."""
+    """Put the pairs that follow the key into a hash; return how many fields are new."""
     ctx.spend(len(args) // 2 - 1)
     changed = ctx.open(Hash, args[1])
     new = changed.put_all(args[2:])
@@ -198,20 +198,20 @@ def _read_all(ctx: Context, args: Args) -> list[bytes]:
     ctx.spend_bytes(found.size)
 
     def part(first: int, last: int) -> list[bytes]:
-        return [word for item in found.items_at(list(range(first, last))) for word in item]
+        return [part for item in found.items_at(list(range(first, last))) for part in item]
 
     return read_all(ctx, args, found, found.places, part)
 
 
 def _drawn(ctx: Context, found: Hash, count: int) -> list[tuple[bytes, bytes]]:
-    """Draw fields with their values; see `engine/sampling.py` for the count."""
+    """Sample random fields with their values; see `engine/sampling.py` for the count."""
     size = found.places
     if not size:
         return []
     spend_on_draws(ctx, found, count, size)
     if len(found) == size:
         return draw(ctx.random, size, count, found.items_at)
-    # Expired fields that are not removed yet have positions, too. They are gone in a moment.
+    # Expired fields keep their positions until they are removed, which happens soon.
     ctx.spend(size)
     items = list(found.items())
     return (

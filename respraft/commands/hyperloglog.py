@@ -1,7 +1,7 @@
 """HyperLogLog: an estimate of how many different elements were added, in at most 12 KB.
 
 The value is a string in Redis's format: a header, then 16,384 registers of 6 bits. While few registers are
-set, they are run-length encoded (*sparse*), else they lie one behind the other (*dense*).
+set, they are run-length encoded (*sparse*), otherwise they form a bit array (*dense*).
 
     header = "HYLL" | encoding (1) | unused (3) | cached estimate (8); the highest bit of the last byte
     means: not valid
@@ -44,13 +44,13 @@ SPARSE_VALUE_MAX: Final = 32
 _SPARSE_VALUES: Final = bytes(range(SPARSE_VALUE_MAX + 1))
 
 STANDARD_ERROR: Final = 1.04 / 128
-"""Of estimates. 128 is the root of the number of registers."""
+"""The standard error of an estimate. 128 is the square root of the number of registers."""
 
 SELFTEST_ELEMENTS: Final = 1000
-"""They take 5 ms. Redis takes 10 million, and a second."""
+"""Elements that PFSELFTEST adds. Redis adds 10 million, which would block the event loop."""
 
 FEW: Final = 8
-"""So many registers of a sparse value are changed one by one."""
+"""Up to this many registers of a sparse value are changed one by one."""
 
 _HEADER_BYTES: Final = 16
 _EMPTY_BYTES: Final = 18
@@ -128,28 +128,28 @@ def pfmerge(ctx: Context, args: Args) -> SimpleString:
 def pfdebug(ctx: Context, args: Args) -> Reply:
     """Show how a HyperLogLog is stored."""
     ctx.spend(REGISTERS // 100)
-    word, key = args[1].upper(), args[2]
+    arg, key = args[1].upper(), args[2]
     value = _string(ctx, key)
     if value is None:
         raise ReplyError("ERR", "The specified key does not exist")
     is_dense = value[4] == _DENSE
-    if word == b"ENCODING":
+    if arg == b"ENCODING":
         return SimpleString("dense" if is_dense else "sparse")
-    if word == b"DECODE":
+    if arg == b"DECODE":
         if is_dense:
             raise ReplyError("ERR", "HLL encoding is not sparse")
         return b" ".join(map(_shown, _opcodes(value)))
-    if word not in (b"GETREG", b"TODENSE"):
+    if arg not in (b"GETREG", b"TODENSE"):
         raise ReplyError("ERR", f"Unknown PFDEBUG subcommand '{quoted(args[1])}'")
     registers = _registers(value)
     if not is_dense:
         ctx.replace_string(key, b"HYLL" + bytes((_DENSE,)) + value[5:_HEADER_BYTES] + _packed(registers))
-    return list(registers) if word == b"GETREG" else int(not is_dense)
+    return list(registers) if arg == b"GETREG" else int(not is_dense)
 
 
 @command("PFSELFTEST", arity=1, flags=ADMIN, kind=Kind.READ, work=4000)
 def pfselftest(ctx: Context, _args: Args) -> SimpleString:
-    """Check on made-up elements that registers keep their values, and that estimates are good."""
+    """Check on generated elements that registers keep their values, and that estimates are good."""
     ctx.spend(SELFTEST_ELEMENTS)
     registers = bytearray([place * 7 & 63 for place in range(REGISTERS)])
     if _unpacked(_packed(registers)) != registers:
@@ -200,7 +200,7 @@ def _store(
 def _set_sparse(value: bytes, wanted: dict[int, int]) -> bytes | None:
     """Return a sparse value with some registers set, or None if it must become dense.
 
-    Only the runs around a register are encoded again. To encode all of them takes up to 2 ms.
+    Only the runs around a register are encoded again. Encoding all of them is much slower.
     """
     opcodes = _opcodes(value)
     for register, count in wanted.items():
@@ -221,8 +221,10 @@ def _set_sparse(value: bytes, wanted: dict[int, int]) -> bytes | None:
 
 
 def _other_run(opcodes: list[bytes], place: int, step: int) -> int:
-    """Return the first place behind the run at `place` and the next one, in one direction. A run may have
-    several opcodes."""
+    """Return the first position past the run at `place` and the next run, in the direction `step`.
+
+    A run may have several opcodes.
+    """
     for _ in range(2):
         if not 0 <= place < len(opcodes):
             break
@@ -233,7 +235,7 @@ def _other_run(opcodes: list[bytes], place: int, step: int) -> int:
 
 
 def _set_dense(ctx: Context, key: bytes, value: bytes, wanted: dict[int, int]) -> bool:
-    """Set registers where they lie; tell whether one has changed."""
+    """Set registers in place; tell whether one has changed."""
     changed: dict[int, int] = {}
     for register, count in wanted.items():
         at, shift = _HEADER_BYTES + register * 6 // 8, register * 6 % 8
@@ -272,7 +274,7 @@ def _registers(value: bytes) -> bytearray:
     if value[4] == _DENSE:
         return _unpacked(value[_HEADER_BYTES:])
     opcodes = _opcodes(value)
-    if sum(map(_length_of, opcodes)) != REGISTERS:  # Before they are expanded: it could be gigabytes.
+    if sum(map(_length_of, opcodes)) != REGISTERS:  # Check before expanding, which could take gigabytes.
         raise _corrupted()
     return bytearray().join(map(_expanded, opcodes))
 

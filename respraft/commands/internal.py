@@ -1,8 +1,9 @@
-"""CONFIG SET for the settings that are replicated (`keyspace/settings.py`).
+"""Internal commands: writes that a node proposes, and that clients cannot send directly.
 
-A client's CONFIG SET runs on the server, because it may also change settings of the node
-(`server/commands/config.py`). What concerns replicated settings comes into the log as a command of its own.
-This module has that command, and the texts and checks that both parts share.
+* CONFIG SET changes replicated settings (`keyspace/settings.py`). A client's CONFIG SET is a local command,
+  because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
+* ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
+* SHORTAGE BEGIN and END record that the disk of a node is full (`engine/disk_full.py`).
 """
 
 import re
@@ -18,11 +19,13 @@ from respraft.keyspace.settings import DEFAULTS
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
+USERS_MAX: Final = 10_000
+
 INT32_MAX: Final = (1 << 31) - 1
 
 
 class Limits(NamedTuple):
-    """What values a setting may have."""
+    """The range of a setting."""
 
     least: int
     most: int
@@ -71,47 +74,13 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
     The server has checked the values. So other commands must not call this one. The state keeps known names
     and integers only, and these can always be loaded.
     """
-    for word, value in zip(args[2::2], args[3::2], strict=True):
-        name = quoted(word)
+    for arg, value in zip(args[2::2], args[3::2], strict=True):
+        name = quoted(arg)
         if name not in DEFAULTS:
             raise refused(name, "there is no such replicated setting")
         ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
     return OK
-
-
-def parse_setting(name: str, value: bytes, limits: Limits) -> int:
-    """Return the number that a client has sent for a setting, or raise Redis's refusal."""
-    if limits.is_size:
-        number = _parse_size(value)
-        if number is None:
-            raise refused(name, "argument must be a memory value")
-    else:
-        try:
-            number = parse_int64(value)
-        except ReplyError:
-            raise refused(name, "argument couldn't be parsed into an integer") from None
-    if not limits.least <= number <= limits.most:
-        raise refused(name, f"argument must be between {limits.least} and {limits.most} inclusive")
-    return number
-
-
-def refused(name: str, reason: str) -> ReplyError:
-    """Return the error of a CONFIG SET that has changed nothing."""
-    return ReplyError("ERR", f"CONFIG SET failed (possibly related to argument '{name}') - {reason}")
-
-
-def _parse_size(value: bytes) -> int | None:
-    """Return a number of bytes. No digits mean 0, as in Redis."""
-    match = _SIZE_TEXT.fullmatch(value)
-    unit = _UNITS.get(match[2].decode("ascii").lower()) if match else None
-    return None if match is None or unit is None else int(match[1] or b"0") * unit
-
-
-# The commands that change the users in the replicated state. Nodes send them for ACL SETUSER and others.
-
-
-USERS_MAX: Final = 10_000
 
 
 @command("ACL|SETUSER", arity=-4, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
@@ -167,13 +136,41 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
 
 @command("SHORTAGE|BEGIN", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def begin(ctx: Context, args: Args) -> SimpleString:
-    """Note that a node has little room: SHORTAGE BEGIN node."""
+    """Record that the disk of a node is nearly full: SHORTAGE BEGIN node."""
     ctx.scripting.shortages.put(args[2], b"%d" % (ctx.now_ms + LASTS_MS), ctx.revision)
     return OK
 
 
 @command("SHORTAGE|END", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def end(ctx: Context, args: Args) -> SimpleString:
-    """Note that a node has room again: SHORTAGE END node."""
+    """Record that a node has free disk space again: SHORTAGE END node."""
     ctx.scripting.shortages.delete(args[2])
     return OK
+
+
+def parse_setting(name: str, value: bytes, limits: Limits) -> int:
+    """Return the number that a client has sent for a setting, or raise Redis's error."""
+    if limits.is_size:
+        number = _parse_size(value)
+        if number is None:
+            raise refused(name, "argument must be a memory value")
+    else:
+        try:
+            number = parse_int64(value)
+        except ReplyError:
+            raise refused(name, "argument couldn't be parsed into an integer") from None
+    if not limits.least <= number <= limits.most:
+        raise refused(name, f"argument must be between {limits.least} and {limits.most} inclusive")
+    return number
+
+
+def refused(name: str, reason: str) -> ReplyError:
+    """Return the error of a CONFIG SET that has changed nothing."""
+    return ReplyError("ERR", f"CONFIG SET failed (possibly related to argument '{name}') - {reason}")
+
+
+def _parse_size(value: bytes) -> int | None:
+    """Return a number of bytes. No digits mean 0, as in Redis."""
+    match = _SIZE_TEXT.fullmatch(value)
+    unit = _UNITS.get(match[2].decode("ascii").lower()) if match else None
+    return None if match is None or unit is None else int(match[1] or b"0") * unit

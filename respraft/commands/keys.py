@@ -1,4 +1,8 @@
-"""Commands that work on keys of any type, and on whole databases."""
+"""Commands that work on keys of any type, and on whole databases.
+
+A SCAN cursor is a position in an order that all nodes share (`engine/key_scan.py`). So a client may continue
+a scan on another node, and no node keeps state for a scan.
+"""
 
 import re
 from collections.abc import Callable
@@ -30,6 +34,19 @@ TYPE_NAMES: Final = {
 
 _NO_TYPE: Final = SimpleString("none")
 _TYPES: Final = {kind: SimpleString(name) for kind, name in TYPE_NAMES.items()}
+
+
+SCAN_COUNT: Final = 10
+"""Keys that SCAN looks at by default, as in Redis."""
+
+SCAN_COUNT_MAX: Final = 10_000
+"""The most keys that one SCAN visits. COUNT is only a hint, as in Redis."""
+
+_CURSOR: Final = re.compile(rb"([+-]?)([0-9]{0,40})")
+
+_CURSORS: Final = 1 << 64
+
+_Elements = TypeVar("_Elements", Hash, Set, SortedSet)
 
 
 @command("DEL", arity=-2, flags=WRITE, keys=ALL)
@@ -130,6 +147,53 @@ def flushall(ctx: Context, args: list[bytes]) -> SimpleString:
     return OK
 
 
+@command("KEYS", arity=2, flags=READONLY)
+def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
+    """Return the keys that match a pattern."""
+    matches = compile_glob(args[1], ctx.spend)
+    return list(filter(matches, all_keys(ctx)))
+
+
+@command("SCAN", arity=-2, flags=READONLY, work=4)
+def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
+    """Return the next cursor and some keys."""
+    cursor = _parse_cursor(args[1])
+    pattern, count, type_name = _parse_scan_options(args)
+    matches = compile_glob(pattern, ctx.spend)
+    following, found = scan_keys(ctx, cursor, min(count, SCAN_COUNT_MAX))
+    found = list(filter(matches, found))
+    if type_name is not None:
+        found = [key for key in found if _has_type(ctx, key, type_name)]
+    return [b"%d" % following, found]
+
+
+def scan_elements(
+    ctx: Context, args: list[bytes], kind: type[_Elements], name: Callable[[Any], bytes]
+) -> tuple[bytes, list[Any]]:
+    """The common part of HSCAN, SSCAN and ZSCAN.
+
+    Args:
+        ctx: The context.
+        args: command key cursor [MATCH pattern] [COUNT count].
+        kind: The type of the collection.
+        name: Returns what the pattern must match in an element.
+
+    Returns:
+        The next cursor, and some elements as `kind.scan` returns them.
+    """
+    cursor = _parse_cursor(args[2])
+    found = ctx.open(kind, args[1])
+    if found.empty:  # Redis does not look at the options.
+        return b"0", []
+    pattern, count, type_name = _parse_scan_options(args[1:])
+    if type_name is not None:
+        raise syntax_error()
+    matches = compile_glob(pattern, ctx.spend)
+    following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
+    ctx.spend(len(elements))
+    return b"%d" % following, [element for element in elements if matches(name(element))]
+
+
 def _rename(ctx: Context, source: bytes, target: bytes) -> None:
     ctx.rename(source, target)
     ctx.notify(GENERIC_EVENT, "rename_from", source)
@@ -162,71 +226,6 @@ def _parse_copy_options(ctx: Context, args: list[bytes]) -> tuple[int, bool]:
 def _check_flush_option(args: list[bytes]) -> None:
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
         raise syntax_error()
-
-
-# KEYS and SCAN: list the keys of a database.
-#
-# A cursor is a place in an order that all nodes share (`engine/key_scan.py`). So a client may continue a scan
-# at another node, and no node remembers scans.
-
-
-SCAN_COUNT: Final = 10
-"""Keys that SCAN looks at by default, as in Redis."""
-
-SCAN_COUNT_MAX: Final = 10_000
-"""Keys that one SCAN looks at in any case: 30 ms. COUNT is only a hint, in Redis as well."""
-
-_CURSOR: Final = re.compile(rb"([+-]?)([0-9]{0,40})")
-_CURSORS: Final = 1 << 64
-
-_Elements = TypeVar("_Elements", Hash, Set, SortedSet)
-
-
-@command("KEYS", arity=2, flags=READONLY)
-def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
-    """Return the keys that match a pattern."""
-    matches = compile_glob(args[1], ctx.spend)
-    return list(filter(matches, all_keys(ctx)))
-
-
-@command("SCAN", arity=-2, flags=READONLY, work=4)
-def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
-    """Return the next cursor and some keys."""
-    cursor = _parse_cursor(args[1])
-    pattern, count, type_name = _parse_scan_options(args)
-    matches = compile_glob(pattern, ctx.spend)
-    following, found = scan_keys(ctx, cursor, min(count, SCAN_COUNT_MAX))
-    found = list(filter(matches, found))
-    if type_name is not None:
-        found = [key for key in found if _has_type(ctx, key, type_name)]
-    return [b"%d" % following, found]
-
-
-def scan_elements(
-    ctx: Context, args: list[bytes], kind: type[_Elements], name: Callable[[Any], bytes]
-) -> tuple[bytes, list[Any]]:
-    """Do what HSCAN, SSCAN and ZSCAN have in common.
-
-    Args:
-        ctx: Has the collection.
-        args: command key cursor [MATCH pattern] [COUNT count].
-        kind: Of the collection.
-        name: Returns what the pattern must match in an element.
-
-    Returns:
-        The next cursor, and some elements as `kind.scan` returns them.
-    """
-    cursor = _parse_cursor(args[2])
-    found = ctx.open(kind, args[1])
-    if found.empty:  # Redis does not look at the options.
-        return b"0", []
-    pattern, count, type_name = _parse_scan_options(args[1:])
-    if type_name is not None:
-        raise syntax_error()
-    matches = compile_glob(pattern, ctx.spend)
-    following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
-    ctx.spend(len(elements))
-    return b"%d" % following, [element for element in elements if matches(name(element))]
 
 
 def _parse_cursor(text: bytes) -> int:

@@ -1,11 +1,10 @@
-"""Elements that go straight from a push to a client that waits for them.
+"""Hands a pushed element directly to a blocked client.
 
-A push brings the try of a waiting client with it, in the same log entry (`server/clients/blocking.py`). If
-the list was empty before, it is empty behind both commands, too. Then nothing has to be stored, which is most
-of the work.
+The retry of a blocked pop follows the push in the same log entry (`server/clients/blocking.py`). If the list
+was empty before both commands, it is empty after them, so nothing has to be stored.
 
-Replies and counted work must be the same as when the two commands run separately, because each node decides
-for itself how it runs an entry.
+Replies and charges must be the same as when the two commands run separately, because each node decides for
+itself how it runs an entry.
 """
 
 from typing import Final
@@ -26,7 +25,7 @@ PUSHES: Final = -2
 """Stands in `Calls.ends` for a push if `may_pass` is true for it and the next command."""
 
 POPS: Final = -1
-"""Stands there for the next command."""
+"""Stands in `Calls.ends` for the pop that follows such a push."""
 
 # Compare functions, because a forbidden command keeps its name but gets a different function.
 _PUSHES: Final = frozenset([lpush, rpush])
@@ -43,7 +42,7 @@ def may_pass(push: Definition, args: Args, pop: Definition, pop_args: Args) -> b
         and push.function in _PUSHES
         and len(args) == len(pop_args) == 3
         and args[1] == pop_args[1]
-        and pop_args[2] == b"0"  # The time of a try.
+        and pop_args[2] == b"0"  # The timeout of a retry.
         and _LIST_BYTES + len(args[2]) <= CHUNK_BYTES_MAX
     )
 

@@ -1,4 +1,4 @@
-"""Lists: LPUSH, LPOP, LRANGE and the rest of the family."""
+"""Lists: LPUSH, LPOP, LRANGE and the rest of the command group."""
 
 from typing import Final
 
@@ -35,7 +35,7 @@ from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_ar
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
 
 ELEMENTS_AT_ONCE: Final = 32
-"""A search looks at whole chunks in C. So many elements count as one element of other commands."""
+"""A search looks at whole chunks in C. This many elements are charged as one."""
 
 _RANK_ZERO: Final = (
     "RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
@@ -101,7 +101,7 @@ def llen(ctx: Context, args: list[bytes]) -> int:
 def lindex(ctx: Context, args: list[bytes]) -> bytes | None:
     """LINDEX key index."""
     found = ctx.open(List, args[1])
-    if found.empty:  # The index is not even looked at, as in Redis.
+    if found.empty:  # As in Redis, the index is not validated then.
         return None
     index = _index(found, args[2])
     return None if index is None else found.get(index)
@@ -280,7 +280,7 @@ def brpoplpush(ctx: Context, args: list[bytes]) -> bytes | None:
 )
 def blmove(ctx: Context, args: list[bytes]) -> bytes | None:
     """BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout."""
-    sides = [_is_front(word) for word in args[3:5]]
+    sides = [_is_front(arg) for arg in args[3:5]]
     parse_timeout(args[5])
     return _move(ctx, args[1], args[2], from_front=sides[0], to_front=sides[1])
 
@@ -330,8 +330,8 @@ def _index(found: List, text: bytes) -> int | None:
     return index if 0 <= index < len(found) else None
 
 
-def _is_front(word: bytes) -> bool:
-    side = word.upper()
+def _is_front(arg: bytes) -> bool:
+    side = arg.upper()
     if side not in (b"LEFT", b"RIGHT"):
         raise syntax_error()
     return side == b"LEFT"

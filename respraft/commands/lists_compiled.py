@@ -1,6 +1,6 @@
-"""Push elements to an end of a list, and pop them.
+"""The compiled part of the list commands: push and pop.
 
-Queues do this all the time. It is not in `lists.py`, because functions of commands are not compiled.
+This is the hot path of queues. `lists.py` is not compiled, like all modules that define commands.
 """
 
 from collections.abc import Sequence

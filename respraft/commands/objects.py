@@ -1,5 +1,4 @@
-"""Commands that look at how a value is kept, and that move values: OBJECT, MEMORY USAGE, DUMP, RESTORE,
-MOVE, SWAPDB."""
+"""Commands that inspect and move values: OBJECT, MEMORY USAGE, DUMP, RESTORE, MOVE and SWAPDB."""
 
 from typing import Final
 
@@ -62,7 +61,7 @@ from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply, SimpleString
 
 EMBEDDED_BYTES_MAX: Final = 44
-"""Redis keeps shorter strings in one piece of memory with their description."""
+"""The longest string that Redis reports as `embstr`."""
 
 _CLASSES: Final[dict[int, type[Hash] | type[Set] | type[SortedSet]]] = {
     HASH: Hash,
@@ -70,7 +69,7 @@ _CLASSES: Final[dict[int, type[Hash] | type[Set] | type[SortedSet]]] = {
     SORTED_SET: SortedSet,
 }
 _ENCODINGS: Final = {LIST: b"quicklist", STREAM: b"stream"}
-"""Of the types that have one encoding only."""
+"""The types that have only one encoding."""
 
 
 _HELP: Final = (
@@ -129,7 +128,7 @@ def freq(ctx: Context, args: Args) -> None:
 
 @command("OBJECT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.ANYWHERE)
 def object_help(_ctx: Context | None, _args: Args) -> Reply:
-    """Return what OBJECT can do."""
+    """Return help."""
     return help_reply("OBJECT", _HELP)
 
 
@@ -177,9 +176,9 @@ def move(ctx: Context, args: Args) -> int:
 def swapdb(ctx: Context, args: Args) -> SimpleString:
     """Exchange two databases."""
     numbers = []
-    for word, place in zip(args[1:], ("first", "second"), strict=True):
+    for arg, place in zip(args[1:], ("first", "second"), strict=True):
         try:
-            numbers.append(parse_int32(word))
+            numbers.append(parse_int32(arg))
         except ReplyError:
             raise ReplyError("ERR", f"invalid {place} DB index") from None
     if not all(0 <= number < DATABASES for number in numbers):
@@ -230,27 +229,27 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         _create(ctx, key, value)
     if expire_at != NO_EXPIRE_TIME:
         ctx.set_expiry(key, expire_at)
-    # An element takes longer than in other commands. A large value can be restored nevertheless, but a script
+    # An element costs more than in other commands. A large value can be restored nevertheless, but a script
     # or a transaction can do little more then.
     ctx.work_left -= RESTORED_ELEMENTS * (work_left - ctx.work_left)
     ctx.notify(GENERIC_EVENT, "restore", key)
     return OK
 
 
-def _parse_restore_options(words: list[bytes]) -> tuple[bool, bool]:
-    """Return whether a key may be replaced, and whether the deadline is a time."""
+def _parse_restore_options(args: list[bytes]) -> tuple[bool, bool]:
+    """Return whether REPLACE and ABSTTL are given."""
     replaces = absolute = False
     at = 0
-    while at < len(words):
-        word = words[at].upper()
-        if word == b"REPLACE":
+    while at < len(args):
+        arg = args[at].upper()
+        if arg == b"REPLACE":
             replaces = True
-        elif word == b"ABSTTL":
+        elif arg == b"ABSTTL":
             absolute = True
-        elif word in (b"IDLETIME", b"FREQ") and at + 1 < len(words):
+        elif arg in (b"IDLETIME", b"FREQ") and at + 1 < len(args):
             at += 1
-            most = 255 if word == b"FREQ" else None
-            number = parse_int64(words[at])
+            most = 255 if arg == b"FREQ" else None
+            number = parse_int64(args[at])
             if number < 0 or (most is not None and number > most):
                 name = (
                     "IDLETIME value, must be >= 0" if most is None else "FREQ value, must be >= 0 and <= 255"

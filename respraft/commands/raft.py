@@ -1,14 +1,25 @@
-"""RAFT.ONCE: a request that may be sent again, to any node, and is executed once.
+"""The replicated RAFT.* commands: exactly-once requests, and compare-and-set by revision.
 
-If a connection ends before the reply comes, a client cannot know whether its command was executed. With
-RAFT.ONCE it sends the same request again, and gets the reply that it has missed. Requests are known by an id
-that the client has chosen for itself, and by their sequence: 1, 2, 3 and so on.
+RAFT.ONCE wraps a request that may be retried on any node and is executed once. If a connection ends before
+the reply, the client sends the same request again and gets the reply that it missed. A request is identified
+by an id that the client chooses, and a sequence number: 1, 2, 3 and so on.
 
     RAFT.ONCE shop-f3a9 1 DECRBY balance 30     ->  70
     RAFT.ONCE shop-f3a9 1 DECRBY balance 30     ->  70, and the balance is still 70
 
-An error of the command is a reply as well. The last sequence of a client is never forgotten, but its reply
-may be (`OnceReplies`). Then the request gets the error EXECUTED.
+An error is a reply too. The last sequence number of a client is kept permanently, but its reply may be
+evicted (`OnceReplies`). A retry then gets the error EXECUTED.
+
+RAFT.REVISION and RAFT.IF change a key only if nobody else has changed it. Every change gives a key a new
+revision, and revisions grow across all keys. So the revision of a lock can be its fencing token: a resource
+that remembers the highest token refuses every older holder.
+
+    MULTI; SET lock worker-7 NX PX 10000; RAFT.REVISION lock; EXEC     ->  OK, 8812101632
+    RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
+
+Two changes do not rewrite the record of a key. SWAPDB gives its revision to all keys of both databases. A
+hash with an expired field has a provisional revision until the field is removed, usually within a tick. No
+condition holds for such a hash, because more fields may have expired since its revision was read.
 """
 
 from typing import Final
@@ -26,10 +37,13 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
 
 CLIENT_ID_BYTES_MAX: Final = 128
-"""An id stays on disk for ever. This is enough for the name of a machine, a process and a random number."""
+"""An id stays on disk permanently. This is enough for a host name, a process id and a random number."""
 
 REPLY_BYTES_MAX: Final = 64 << 10
 """A longer reply is not kept, because it would take the place of hundreds of others."""
+
+_LAST_PLACE: Final = (1 << PLACE_BITS) - 1
+"""The place in an entry at which expired fields are removed. The place before it is the provisional one."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -65,6 +79,42 @@ def once(ctx: Context, args: Args) -> Reply:
     return reply
 
 
+@own_command(
+    "RAFT.REVISION",
+    complexity="O(1)",
+    arguments=[argument("key", "key")],
+    arity=2,
+    flags=READONLY | FAST,
+    keys=FIRST,
+)
+def revision(ctx: Context, args: Args) -> int:
+    """Get the revision of the last change of a key, or 0 if there is no such key."""
+    return revision_of(ctx, args[1])
+
+
+@own_command(
+    "RAFT.IF",
+    complexity="O(1) plus that of the command",
+    arguments=[
+        argument("key", "key"),
+        argument("revision", "integer"),
+        argument("command"),
+        argument("arg", optional=True, multiple=True),
+    ],
+    arity=-4,
+    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
+    keys=FIRST,
+)
+def if_(ctx: Context, args: Args) -> Reply:
+    """Run a command if a key still has a revision; revision 0 means that the key must be absent."""
+    expected, found = parse_int64(args[2]), revision_of(ctx, args[1])
+    if not _holds(ctx, args[1], expected, found):
+        why = "fields of the key have expired" if found == expected else f"the key has revision {found}"
+        raise ReplyError("CHANGED", f"{why}. The command was not executed")
+    reply: Reply = ctx.call_any(args[3:])
+    return reply
+
+
 def _first_reply(ctx: Context, client: bytes, sequence: int) -> Encoded:
     stored = ctx.executed.reply(client, sequence)
     if stored is None:
@@ -78,23 +128,6 @@ def _stored(reply: Reply) -> bytes | None:
     """Return a reply as it is sent in RESP2 and RESP3, once if both are equal; None if it is too long."""
     forms = [encode_short(reply, protocol, REPLY_BYTES_MAX) for protocol in (RESP2, RESP3)]
     return None if None in forms else _encode(forms[: len(set(forms))])
-
-
-# RAFT.REVISION and RAFT.IF: change a key only if nobody else has changed it.
-#
-# Every change gives a key a new revision. Revisions only grow, over all keys of the cluster. So the revision
-# of a lock can be its fencing token: a resource that remembers the highest token refuses every older holder.
-#
-#     MULTI; SET lock worker-7 NX PX 10000; RAFT.REVISION lock; EXEC     ->  OK, 8812101632
-#     RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
-#
-# Two changes leave the record of a key as it is. SWAPDB gives its revision to all keys of both databases. And
-# a hash whose field has expired has a provisional revision until the field is removed, usually within a tick.
-# No condition holds for such a hash, because more fields may have expired since its revision was read.
-
-
-_LAST_PLACE: Final = (1 << PLACE_BITS) - 1
-"""The place in an entry at which expired fields are removed. The place before it is the provisional one."""
 
 
 def revision_of(ctx: Context, key: bytes) -> int:
@@ -134,39 +167,3 @@ def _has_expired_fields(ctx: Context, key: bytes) -> bool:
     if ctx.log_time_ms < expire_at <= ctx.now_ms:
         raise ExpiryAhead
     return expire_at <= ctx.now_ms
-
-
-@own_command(
-    "RAFT.REVISION",
-    complexity="O(1)",
-    arguments=[argument("key", "key")],
-    arity=2,
-    flags=READONLY | FAST,
-    keys=FIRST,
-)
-def revision(ctx: Context, args: Args) -> int:
-    """Get the revision of the last change of a key, or 0 if there is no such key."""
-    return revision_of(ctx, args[1])
-
-
-@own_command(
-    "RAFT.IF",
-    complexity="O(1) plus that of the command",
-    arguments=[
-        argument("key", "key"),
-        argument("revision", "integer"),
-        argument("command"),
-        argument("arg", optional=True, multiple=True),
-    ],
-    arity=-4,
-    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
-    keys=FIRST,
-)
-def if_(ctx: Context, args: Args) -> Reply:
-    """Run a command if a key still has a revision; revision 0 means that the key must be absent."""
-    expected, found = parse_int64(args[2]), revision_of(ctx, args[1])
-    if not _holds(ctx, args[1], expected, found):
-        why = "fields of the key have expired" if found == expected else f"the key has revision {found}"
-        raise ReplyError("CHANGED", f"{why}. The command was not executed")
-    reply: Reply = ctx.call_any(args[3:])
-    return reply

@@ -1,4 +1,4 @@
-"""Sets: SADD, SMEMBERS, SPOP, SINTER and the rest of the family."""
+"""Sets: SADD, SMEMBERS, SPOP, SINTER and the rest of the command group."""
 
 from collections.abc import Sequence
 from itertools import islice
@@ -202,7 +202,7 @@ def _open_all(ctx: Context, keys: Sequence[bytes]) -> list[Set]:
 
 
 def _members(ctx: Context, found: Set) -> list[bytes]:
-    """Return all members, and count the work."""
+    """Return all members, and charge for them."""
     ctx.spend(len(found) // (1 if found.collection else PACKED_PER_ELEMENT))
     if found.collection:
         ctx.spend_bytes(found.size)
@@ -247,7 +247,7 @@ def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -
 
 
 def _store(ctx: Context, key: bytes, members: list[bytes], event: str) -> int:
-    """Let a key hold a new set with these members, whatever it held; return how many they are."""
+    """Replace the value of a key with a set of these members; return their number."""
     replaced = ctx.delete(key)
     ctx.spend(len(members))
     if members:
@@ -260,7 +260,7 @@ def _store(ctx: Context, key: bytes, members: list[bytes], event: str) -> int:
 
 
 def _drawn(ctx: Context, found: Set, count: int) -> list[bytes]:
-    """Draw members; see `engine/sampling.py` for the count."""
+    """Sample random members; see `engine/sampling.py` for the count."""
     size = len(found)
     spend_on_draws(ctx, found, count, size)
     return draw(ctx.random, size, count, found.members_at) if size and count else []

@@ -1,4 +1,4 @@
-"""SORT: the elements of a list, a set or a sorted set in another order, by themselves or by other keys."""
+"""SORT: orders the elements of a list, a set or a sorted set, by their value or by other keys."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -26,11 +26,11 @@ _VALUE_BYTES: Final = 64
 
 @dataclass(slots=True)
 class _Options:
-    """What follows the key."""
+    """The options of SORT."""
 
     by: bytes | None = None
-    as_it_lies: bool = False
-    """BY with a constant pattern asks for the order in which the elements lie."""
+    unsorted: bool = False
+    """BY with a constant pattern leaves the elements in their stored order."""
     get: list[bytes] = field(default_factory=list)
     offset: int = 0
     count: int = -1
@@ -40,7 +40,7 @@ class _Options:
 
 
 def _store_key(args: Args) -> list[bytes]:
-    places = [place for place, word in enumerate(args[:-1]) if word.upper() == b"STORE"]
+    places = [place for place, arg in enumerate(args[:-1]) if arg.upper() == b"STORE"]
     return [args[places[-1] + 1]] if places else []
 
 
@@ -68,20 +68,20 @@ def _parse(args: Args) -> _Options:
     options = _Options()
     at = 2
     while at < len(args):
-        word, left = args[at].upper(), len(args) - at - 1
+        arg, left = args[at].upper(), len(args) - at - 1
         taken = 2
-        if word in (b"ASC", b"DESC"):
-            options.descending, taken = word == b"DESC", 1
-        elif word == b"ALPHA":
+        if arg in (b"ASC", b"DESC"):
+            options.descending, taken = arg == b"DESC", 1
+        elif arg == b"ALPHA":
             options.alphabetical, taken = True, 1
-        elif word == b"LIMIT" and left >= 2:
+        elif arg == b"LIMIT" and left >= 2:
             options.offset, options.count, taken = parse_int64(args[at + 1]), parse_int64(args[at + 2]), 3
-        elif word == b"STORE" and left and args[0].upper() == b"SORT":
+        elif arg == b"STORE" and left and args[0].upper() == b"SORT":
             options.target = args[at + 1]
-        elif word == b"BY" and left:
+        elif arg == b"BY" and left:
             options.by = args[at + 1]
-            options.as_it_lies |= b"*" not in options.by
-        elif word == b"GET" and left:
+            options.unsorted |= b"*" not in options.by
+        elif arg == b"GET" and left:
             options.get.append(args[at + 1])
         else:
             raise syntax_error()
@@ -100,11 +100,11 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
     in_script = ctx.scripting.running and ctx.compat.redis_edge_replies
     if as_it_lies and record.type == SET and (in_script or options.target is not None):
         # A set has no order, and what is stored must not depend on chance.
-        as_it_lies, options.by, options.alphabetical = False, None, True
-    size, elements = _elements(ctx, key, record.type, reverse=as_it_lies and options.descending)
+        unsorted, options.by, options.alphabetical = False, None, True
+    size, elements = _elements(ctx, key, record.type, reverse=unsorted and options.descending)
     start = min(max(options.offset, 0), size)
     stop = size if options.count < 0 else min(start + options.count, size)
-    if as_it_lies:
+    if unsorted:
         ctx.spend(stop)
         return list(islice(elements, start, stop))
     ctx.spend(size)
@@ -133,8 +133,7 @@ def _elements(ctx: Context, key: bytes, kind: int, *, reverse: bool) -> tuple[in
 
 
 def _weight_of(ctx: Context, options: _Options) -> Callable[[bytes], tuple[bool, float | bytes]]:
-    """Return the function that says what an element is compared by. A missing key comes first, or counts as
-    0."""
+    """Return the function that gives the sort key of an element. A missing key sorts first, or as 0."""
 
     def weight(element: bytes) -> tuple[bool, float | bytes]:
         value = element if options.by is None else _value(ctx, options.by, element)

@@ -1,8 +1,7 @@
-"""Unions, intersections and differences of sorted sets. A set takes part as a sorted set whose scores are all
-1.
+"""Unions, intersections and differences of sorted sets.
 
-Redis adds scores in the order of the sources' sizes. So do these functions, because the order decides the
-last digits.
+A plain set counts as a sorted set whose scores are all 1. Scores are added in the order of the sources'
+sizes, as in Redis, because the order decides the last digits.
 """
 
 import math
@@ -26,7 +25,7 @@ Aggregate: TypeAlias = Callable[[float, float], float]
 
 
 class _Operation(NamedTuple):
-    """What a command asks for."""
+    """The parsed arguments of a command."""
 
     sources: list[tuple[Source, float]]
     """Each with its weight."""
@@ -149,7 +148,7 @@ def _scores_of(source: Source, sought: list[bytes]) -> list[float | None]:
     return source.scores(sought)
 
 
-# Scores. Redis makes 0 of what is no number.
+# Scores. As in Redis, NaN becomes 0.
 
 
 def _number(score: float) -> float:
@@ -175,7 +174,7 @@ _AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": _least, b"MA
 
 
 def _open_sources(ctx: Context, args: list[bytes], position: int) -> tuple[list[Source], list[bytes]]:
-    """Return the sources, whose number is the argument at a position, and the words behind them."""
+    """Return the sources, and the arguments after them. `numkeys` is at `position`."""
     number = parse_int64(args[position])
     if number < 1:
         name = args[0].decode("ascii").lower()
@@ -194,10 +193,10 @@ def _open(ctx: Context, key: bytes) -> Source:
 
 
 def _parse(ctx: Context, args: list[bytes], position: int, *, weighs: bool = True) -> _Operation:
-    """Take apart a command whose number of keys is at a position.
+    """Parse a command whose `numkeys` is at `position`.
 
     Args:
-        ctx: Has the sources.
+        ctx: The context.
         args: The command.
         position: 1, or 2 if a destination is in front; then WITHSCORES is unknown.
         weighs: False: WEIGHTS and AGGREGATE are unknown.

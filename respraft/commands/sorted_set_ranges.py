@@ -28,13 +28,13 @@ Interval: TypeAlias = tuple[bytes, bytes | None]
 
 NOTHING: Final[Interval] = b"", b""
 
-RANK: Final = b"BYRANK"  # No word of any command.
+RANK: Final = b"BYRANK"  # Not an option of any command.
 SCORE: Final = b"BYSCORE"
 MEMBER: Final = b"BYLEX"
 
 
 class _Range(NamedTuple):
-    """What a command asks for."""
+    """The parsed arguments of a range command."""
 
     by: bytes
     """RANK, SCORE or MEMBER."""
@@ -138,12 +138,12 @@ def zremrangebylex(ctx: Context, args: list[bytes]) -> int:
 
 
 def _parse_range(
-    words: list[bytes], *, by: bytes | None = None, reverse: bool | None = None, stores: bool = False
+    args: list[bytes], *, by: bytes | None = None, reverse: bool | None = None, stores: bool = False
 ) -> _Range:
-    """Take apart what follows the key.
+    """Parse the arguments after the key.
 
     Args:
-        words: First limit, second limit, and options.
+        args: First limit, second limit, and options.
         by: RANK, SCORE or MEMBER for a command that has only one of them; then BYSCORE and BYLEX are unknown.
         reverse: The direction of a command that has only one; then REV is unknown.
         stores: WITHSCORES is unknown.
@@ -152,12 +152,12 @@ def _parse_range(
     kind, with_scores, limited = by, False, False
     offset, count = 0, -1
     at = 2
-    while at < len(words):
-        option = words[at].upper()
+    while at < len(args):
+        option = args[at].upper()
         if option == b"WITHSCORES" and not stores:
             with_scores = True
-        elif option == b"LIMIT" and at + 2 < len(words):
-            offset, count = parse_int64(words[at + 1]), parse_int64(words[at + 2])
+        elif option == b"LIMIT" and at + 2 < len(args):
+            offset, count = parse_int64(args[at + 1]), parse_int64(args[at + 2])
             limited = count != -1
             at += 2
         elif option == b"REV" and may_reverse and not reverse:
@@ -174,7 +174,7 @@ def _parse_range(
         )
     if with_scores and kind == MEMBER:
         raise ReplyError("ERR", "syntax error, WITHSCORES not supported in combination with BYLEX")
-    low, high = words[:2]
+    low, high = args[:2]
     if reverse and kind != RANK:
         low, high = high, low
     return _Range(kind, low, high, bool(reverse), offset, count, with_scores)
@@ -245,7 +245,7 @@ def _find(
 
 
 def _positions(ctx: Context, found: SortedSet, interval: Interval) -> tuple[int, int]:
-    """Return the positions of an interval's first entry, and of the first one behind it."""
+    """Return the positions of an interval's first entry, and of the first one after it."""
     spend_on_ranks(ctx, found, 3)
     low, high = interval
     start = found.position(low) if low else 0
@@ -303,7 +303,7 @@ def _parse_member_range(low: bytes, high: bytes) -> tuple[bytes, bytes | None] |
 
 
 def _parse_member_limit(text: bytes, *, behind: bytes) -> bytes | None:
-    """Return where a limit cuts the order of all members; None if that is behind all of them.
+    """Return where a limit cuts the order of all members; None if that is after all of them.
 
     Args:
         text: Is - or +, or begins with ( or [.

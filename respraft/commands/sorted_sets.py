@@ -1,4 +1,4 @@
-"""Sorted sets: ZADD, ZSCORE, ZRANK, ZPOPMIN and the rest of the family.
+"""Sorted sets: ZADD, ZSCORE, ZRANK, ZPOPMIN and the rest of the command group.
 
 Ranges are in `sorted_set_ranges.py`, and unions, intersections and differences in `sorted_set_algebra.py`.
 """
@@ -41,7 +41,7 @@ _DRAWN_WITH_SCORES_MAX: Final = INT64_MAX // 2
 
 
 class _AddOptions(NamedTuple):
-    """The words between key and first score of ZADD."""
+    """The options of ZADD."""
 
     only_new: bool  # NX
     only_present: bool  # XX
@@ -223,7 +223,7 @@ def zscan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     # Scores are bulk strings here, whatever the client's protocol.
     return [
         cursor,
-        [word for entry in entries for word in (entry[SCORE_BYTES:], b"%.17g" % decode_score(entry))],
+        [part for entry in entries for part in (entry[SCORE_BYTES:], b"%.17g" % decode_score(entry))],
     ]
 
 
@@ -233,7 +233,7 @@ def members(entries: Sequence[bytes], *, with_scores: bool) -> list[bytes] | Pai
 
 
 def store(ctx: Context, key: bytes, entries: list[bytes], event: str) -> int:
-    """Let a key hold a new sorted set with these entries, whatever it held; return how many they are."""
+    """Replace the value of a key with a sorted set of these entries; return their number."""
     replaced = ctx.delete(key)
     if entries:
         new = ctx.open(SortedSet, key)
@@ -244,8 +244,8 @@ def store(ctx: Context, key: bytes, entries: list[bytes], event: str) -> int:
     return len(entries)
 
 
-def _parse_add_options(words: list[bytes]) -> _AddOptions:
-    given = {word.upper() for word in words}
+def _parse_add_options(args: list[bytes]) -> _AddOptions:
+    given = {arg.upper() for arg in args}
     return _AddOptions(*[option in given for option in _ADD_OPTIONS])
 
 
@@ -317,7 +317,7 @@ def _take(
 
 
 def _drawn(ctx: Context, found: SortedSet, count: int) -> list[bytes]:
-    """Draw entries: up to `count` different ones, or -`count` of which each may be any."""
+    """Sample up to `count` distinct entries, or -`count` entries that may repeat."""
     size = len(found)
     spend_on_draws(ctx, found, count, size)
     if found.empty or not count:

@@ -45,14 +45,14 @@ _HELP: Final = (
     "    Set the current group ID and entries_read counter.",
 )
 
-_CREATE_WORDS_MAX: Final = 8
+_CREATE_ARGS_MAX: Final = 8
 """XGROUP CREATE with each option once."""
 
 _CLAIMED: Final = 100
 """How many entries XAUTOCLAIM claims without COUNT."""
 
 _LOOKED_AT: Final = 10
-"""For each entry that XAUTOCLAIM may claim, it looks at so many."""
+"""For each entry that XAUTOCLAIM may claim, it scans this many."""
 
 _COUNT_MAX: Final = INT64_MAX // 16
 """The highest count that Redis takes for XAUTOCLAIM."""
@@ -64,7 +64,7 @@ def xgroup_create(ctx: Context, args: Args) -> SimpleString:
     key, name = args[2], args[3]
     makes_stream, entries_read = _parse_group_options(args, creates=True)
     stream = ctx.open(Stream, key) if makes_stream else _existing_stream(ctx, key)
-    if len(args) > _CREATE_WORDS_MAX:
+    if len(args) > _CREATE_ARGS_MAX:
         raise wrong_subcommand("XGROUP", args[1])
     last_id = stream.last_id if args[4] == b"$" else parse_id(args[4])
     if stream.create_group(name, last_id, entries_read) is None:
@@ -173,7 +173,7 @@ def xpending(ctx: Context, args: Args) -> list[Any]:
 
 @command("XCLAIM", arity=-6, flags=WRITE | FAST, keys=FIRST, work=20, work_each=20)
 def xclaim(ctx: Context, args: Args) -> list[Any]:
-    """Make pending entries those of another consumer; return them."""
+    """Transfer pending entries to another consumer; return them."""
     stream, group = _claimed_group(ctx, args)
     idle_ms_min = _parse_number(args[4], "Invalid min-idle-time argument for XCLAIM")
     ids, claim = _parse_claim(ctx, args)
@@ -182,9 +182,9 @@ def xclaim(ctx: Context, args: Args) -> list[Any]:
     group.last_id = max(group.last_id, claim.last_id)
     claimed: list[Any] = []
     for entry_id in ids:
-        words = stream.get(entry_id)
+        fields = stream.get(entry_id)
         pending = group.find(entry_id)
-        if words is None:
+        if fields is None:
             group.acknowledge(entry_id)
             continue
         if pending is None and not claim.forces:
@@ -192,15 +192,14 @@ def xclaim(ctx: Context, args: Args) -> list[Any]:
         if pending is not None and not _is_idle(ctx, pending, idle_ms_min):
             continue
         consumer = active_consumer(ctx, args[1], group, args[3])
-        claimed.append(_claim(ctx, group, consumer, entry_id, words, pending, claim))
+        claimed.append(_claim(ctx, group, consumer, entry_id, fields, pending, claim))
     group.save()
     return claimed
 
 
 @command("XAUTOCLAIM", arity=-6, flags=WRITE | FAST, keys=FIRST, work=12)
 def xautoclaim(ctx: Context, args: Args) -> list[Any]:
-    """Claim entries that are pending for long; return where to go on, the entries, and ids of deleted
-    ones."""
+    """Claim idle pending entries; return the next cursor, the entries, and the ids of deleted entries."""
     idle_ms_min = _parse_number(args[4], "Invalid min-idle-time argument for XAUTOCLAIM")
     start = parse_start(args[5])
     count, only_ids = _parse_autoclaim_options(args)
@@ -213,22 +212,22 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
             break
         ctx.spend(1)
         spend_more(ctx, PENDING_ELEMENTS)
-        words = stream.get(pending.id)
-        if words is None or _is_idle(ctx, pending, idle_ms_min):
-            if words is not None and only_ids:
-                words = []
-            ctx.budget.hold(sum(map(len, words or ())))
-            found.append((pending, words))
+        fields = stream.get(pending.id)
+        if fields is None or _is_idle(ctx, pending, idle_ms_min):
+            if fields is not None and only_ids:
+                fields = []
+            ctx.budget.hold(sum(map(len, fields or ())))
+            found.append((pending, fields))
     claim = _Claim(ctx.now_ms, None, forces=False, only_ids=only_ids, last_id=LOWEST_ID)
     claimed: list[Any] = []
     deleted: list[bytes] = []
-    for pending, words in found:
-        if words is None:
+    for pending, fields in found:
+        if fields is None:
             group.acknowledge(pending.id)
             deleted.append(format_id(pending.id))
         else:
             consumer = active_consumer(ctx, args[1], group, args[3])
-            claimed.append(_claim(ctx, group, consumer, pending.id, words, pending, claim))
+            claimed.append(_claim(ctx, group, consumer, pending.id, fields, pending, claim))
     if found:
         group.save()
     return [format_id(cursor), claimed, deleted]
@@ -249,7 +248,7 @@ class _Claim(NamedTuple):
 
 
 class _PendingOptions(NamedTuple):
-    """What XPENDING shall list."""
+    """The filter of XPENDING."""
 
     idle_ms: int
     start: bytes
@@ -263,7 +262,7 @@ def _claim(
     group: Group,
     consumer: Consumer,
     entry_id: bytes,
-    words: list[bytes],
+    fields: list[bytes],
     pending: Pending | None,
     claim: _Claim,
 ) -> Any:
@@ -276,8 +275,8 @@ def _claim(
     group.assign(entry_id, consumer, claim.delivered_ms, deliveries)
     if claim.only_ids:
         return format_id(entry_id)
-    ctx.spend_bytes(sum(map(len, words)))
-    return entry_reply((entry_id, words))
+    ctx.spend_bytes(sum(map(len, fields)))
+    return entry_reply((entry_id, fields))
 
 
 def _is_idle(ctx: Context, pending: Pending, idle_ms_min: int) -> bool:
@@ -379,11 +378,11 @@ def _parse_pending_options(args: Args) -> _PendingOptions | None:
 
 
 def _parse_claim(ctx: Context, args: Args) -> tuple[list[bytes], _Claim]:
-    """Read the ids and options of XCLAIM. The options begin at the first word that is no id."""
+    """Read the ids and options of XCLAIM. The options begin at the first argument that is not an id."""
     ids: list[bytes] = []
-    for word in args[5:]:
+    for arg in args[5:]:
         try:
-            ids.append(parse_id(word))
+            ids.append(parse_id(arg))
         except ReplyError:
             break
     claim = _Claim(ctx.now_ms, None, forces=False, only_ids=False, last_id=LOWEST_ID)

@@ -17,7 +17,7 @@ MILLISECONDS_BYTES: Final = 8
 
 _TEXT_LENGTH_MAX: Final = 127
 _INT64_DIGITS: Final = 18
-"""So many digits always fit into 64 bits."""
+"""This many digits always fit into 64 bits."""
 
 _two_longs: Final = struct.Struct(">QQ")
 
@@ -38,14 +38,14 @@ def format_id(entry_id: bytes) -> bytes:
 
 
 def next_id(entry_id: bytes) -> bytes | None:
-    """Return the id behind an id; None behind the highest one."""
+    """Return the next id; None after the highest one."""
     if entry_id == HIGHEST_ID:
         return None
     return (int.from_bytes(entry_id, "big") + 1).to_bytes(16, "big")
 
 
 def previous_id(entry_id: bytes) -> bytes:
-    """Return the id in front of an id, which is not the lowest one."""
+    """Return the previous id. `entry_id` must not be the lowest one."""
     return (int.from_bytes(entry_id, "big") - 1).to_bytes(16, "big")
 
 
@@ -54,10 +54,10 @@ def parse_id(text: bytes, missing_sequence: int = 0) -> bytes:
 
     Args:
         text: Milliseconds and sequence.
-        missing_sequence: Of an id that has only milliseconds.
+        missing_sequence: The sequence number for an id that has only milliseconds.
 
     Raises:
-        ReplyError: It is no id.
+        ReplyError: The text is not an id.
     """
     milliseconds, separator, sequence = text.partition(b"-")
     if len(text) > _TEXT_LENGTH_MAX:
@@ -93,7 +93,7 @@ def parse_end(text: bytes) -> bytes:
 
 
 def invalid_id() -> ReplyError:
-    """Return the error for what is no id."""
+    """Return the error for an invalid id."""
     return ReplyError("ERR", "Invalid stream ID specified as stream command argument")
 
 

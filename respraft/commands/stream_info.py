@@ -1,4 +1,4 @@
-"""XINFO: what streams, their groups and consumers look like."""
+"""XINFO: describes streams, consumer groups and consumers."""
 
 from itertools import islice
 from typing import Any, Final
@@ -35,19 +35,19 @@ _LISTED_ELEMENTS: Final = 2
 
 @command("XINFO|STREAM", arity=-3, flags=READONLY, keys=SECOND, work=18)
 def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
-    """Return what there is to know about a stream. FULL adds entries, groups and consumers."""
+    """Describe a stream. FULL adds entries, groups and consumers."""
     stream = _existing_stream(ctx, args[2])
     reply: dict[bytes, Any] = {
         b"length": stream.length,
         b"radix-tree-keys": stream.nodes,
-        # Nobody has such a tree here. This is what Redis answers for small streams.
+        # There is no radix tree here. This is what Redis reports for small streams.
         b"radix-tree-nodes": stream.nodes + 1,
         b"last-generated-id": format_id(stream.last_id),
         b"max-deleted-entry-id": format_id(stream.max_deleted_id),
         b"entries-added": stream.added,
         b"recorded-first-entry-id": format_id(stream.first_id),
     }
-    options = [word.upper() for word in args[3:]]
+    options = [arg.upper() for arg in args[3:]]
     if not options:
         reply[b"groups"] = len(stream.groups())
         for name, reverse in ((b"first-entry", False), (b"last-entry", True)):

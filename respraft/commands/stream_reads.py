@@ -36,20 +36,20 @@ class _Options(NamedTuple):
 
 
 def read_keys(args: Args) -> list[bytes]:
-    """Return the keys of XREAD or XREADGROUP; nothing if the options make no sense."""
+    """Return the keys of XREAD or XREADGROUP; nothing if the options are invalid."""
     at = 1
     while at < len(args):
         option = args[at].upper()
         if option == b"STREAMS":
             rest = args[at + 1 :]
             return [] if len(rest) % 2 else rest[: len(rest) // 2]
-        if option not in _OPTION_WORDS:
+        if option not in _OPTION_LENGTHS:
             return []
-        at += _OPTION_WORDS[option]
+        at += _OPTION_LENGTHS[option]
     return []
 
 
-_OPTION_WORDS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
 
 
 def _for_keys(args: Args, places: Sequence[int], count: int) -> Args:
@@ -59,18 +59,18 @@ def _for_keys(args: Args, places: Sequence[int], count: int) -> Args:
 
 
 def _id_after(args: Args, place: int, count: int) -> bytes:
-    """Return the id that XREAD has for a key. Its first try has replaced `$` and `+`."""
+    """Return the id that XREAD has for a key. Its first attempt has replaced `$` and `+`."""
     return parse_id(args[place - count])
 
 
 def _block_timeout(args: Args) -> float | None:
-    """Return how long XREAD or XREADGROUP waits, in milliseconds; None without BLOCK."""
+    """Return how long XREAD or XREADGROUP blocks, in milliseconds; None without BLOCK."""
     timeout_ms = None
     at = 1
-    while at < len(args) - 1 and (option := args[at].upper()) in _OPTION_WORDS:
+    while at < len(args) - 1 and (option := args[at].upper()) in _OPTION_LENGTHS:
         if option == b"BLOCK":
             timeout_ms = _parse_block(args[at + 1])
-        at += _OPTION_WORDS[option]
+        at += _OPTION_LENGTHS[option]
     return timeout_ms
 
 
@@ -129,7 +129,7 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
             found.append((key, list(map(entry_reply, entries))))
     if found:
         return PairMap(found)
-    # `$` and `+` mean the end of the stream when the command came, however long its client waits.
+    # `$` and `+` mean the end of the stream when the command arrived, however long its client is blocked.
     ids = [format_id(last_id) for last_id in last_ids]
     return Later([*args[: -len(ids)], *ids])
 
@@ -194,20 +194,20 @@ def _pending(
 ) -> list[Any]:
     """Return entries that are pending for a consumer, and count that as a delivery.
 
-    An entry that was deleted has no words.
+    An entry that was deleted has no fields.
     """
     found: list[Any] = []
     most = min(count, consumer.pending) if count else consumer.pending
     ctx.spend(most)
     spend_more(ctx, most * PENDING_ELEMENTS)
     for pending in list(islice(group.pending_entries(start, consumer=consumer), count or None)):
-        words = stream.get(pending.id)
-        if words is None:
+        fields = stream.get(pending.id)
+        if fields is None:
             found.append([format_id(pending.id), NULL_ARRAY])
         else:
-            ctx.spend_bytes(sum(map(len, words)))
+            ctx.spend_bytes(sum(map(len, fields)))
             group.assign(pending.id, consumer, ctx.now_ms, pending.deliveries + 1)
-            found.append(entry_reply((pending.id, words)))
+            found.append(entry_reply((pending.id, fields)))
     return found
 
 
@@ -235,7 +235,7 @@ def _parse_read_id(ctx: Context, stream: Stream | None, text: bytes) -> bytes:
 
 
 def _parse_group_id(ctx: Context, key: bytes, group: bytes, text: bytes) -> bytes:
-    """Return the id behind which XREADGROUP begins, or _NEW."""
+    """Return the id after which XREADGROUP begins, or _NEW."""
     _open_group(ctx, key, group)
     if text == b"$":
         raise ReplyError(
@@ -269,7 +269,7 @@ def _parse_options(args: Args, *, in_group: bool) -> _Options:
             acknowledged = True
         else:
             raise syntax_error()
-        at += _OPTION_WORDS[option]
+        at += _OPTION_LENGTHS[option]
     streams = args[at + 1 :]
     if len(streams) % 2:
         raise ReplyError(

@@ -38,13 +38,13 @@ TRIMMED_WITHOUT_NODES_MAX: Final = 10_000
 
 
 _SHORT_START: Final = 9
-"""Options of XADD end before this word if they are short."""
+"""The options of an XADD are cached if they end before this argument."""
 
 _SHORT_START_BYTES: Final = 100
 
 
 class _Trimming(NamedTuple):
-    """What XTRIM and XADD shall remove."""
+    """The trimming options of XTRIM and XADD."""
 
     length: int | None
     """MAXLEN. None: `first` decides."""
@@ -80,12 +80,12 @@ def find_stream(ctx: Context, key: bytes) -> Stream | None:
 def take_entries(
     ctx: Context, entries: Iterable[tuple[bytes, list[bytes]]], count: int
 ) -> list[tuple[bytes, list[bytes]]]:
-    """Return the first `count` entries, or all of them if it is 0. They count as work."""
+    """Return the first `count` entries, or all of them if it is 0. Charge for them."""
     found: list[tuple[bytes, list[bytes]]] = []
     for entry in entries:
-        words = entry[1]
-        ctx.spend(len(words) // 2)
-        ctx.spend_bytes(sum(map(len, words)))
+        fields = entry[1]
+        ctx.spend(len(fields) // 2)
+        ctx.spend_bytes(sum(map(len, fields)))
         found.append(entry)
         if len(found) == count:
             break
@@ -103,8 +103,8 @@ def xadd(ctx: Context, args: Args) -> bytes | None:
     """Add an entry, and trim the stream if the options say so; return the id of the entry."""
     key = args[1]
     options = _PLAIN if args[2] == b"*" else _options_of_xadd(args)
-    words = args[options.end + 1 :]
-    if not words or len(words) % 2:
+    fields = args[options.end + 1 :]
+    if not fields or len(fields) % 2:
         raise wrong_arity("xadd")
     if options.given_id == LOWEST_ID:
         raise ReplyError("ERR", "The ID specified in XADD must be greater than 0-0")
@@ -112,7 +112,7 @@ def xadd(ctx: Context, args: Args) -> bytes | None:
     if stream is None:
         return None
     entry_id = _new_id(ctx, stream.last_id, options.given_id)
-    stream.append(entry_id, words)
+    stream.append(entry_id, fields)
     trimmed = _trim(ctx, stream, options.trimming)
     ctx.save(key, stream, STREAM_EVENT, "xadd")
     if trimmed:
@@ -191,8 +191,8 @@ def _new_id(ctx: Context, last_id: bytes, given: bytes) -> bytes:
     """Return the id of a new entry.
 
     Args:
-        ctx: Has the time.
-        last_id: Of the stream.
+        ctx: The context.
+        last_id: The last id of the stream.
         given: See `_Options`.
     """
     if not given:
@@ -233,7 +233,7 @@ def _usual_limit(ctx: Context) -> int:
 
 
 def _options_of_xadd(args: Args) -> _Options:
-    """Read the options of XADD. They take as long as the rest, and most entries of a stream have the same."""
+    """Parse the options of XADD, with a cache: most entries of a stream are added with the same options."""
     start = args[2:_SHORT_START]
     if b"*" in start:
         start = start[: start.index(b"*") + 1]

@@ -47,7 +47,7 @@ STRING_BYTES_MAX: Final = 512 << 20
 all nodes must refuse the same commands."""
 
 LCS_BITS: Final = 1024
-"""LCS compares one byte with so many bytes in the time of one element: about 1 us."""
+"""LCS is charged one element for comparing one byte with this many bytes."""
 
 
 @command("GET", arity=2, flags=READONLY | FAST, keys=FIRST, together=get_many)
@@ -64,17 +64,17 @@ def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
         _set(ctx, key, value)
         return OK
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
-    words = options.words
+    flags = options.flags
     expire_at = options.expire_at(ctx.now_ms, "set") if options.unit is not None else NO_EXPIRE_TIME
-    old = ctx.get_string(key) if b"GET" in words else None
-    if (b"NX" in words and ctx.exists(key)) or (b"XX" in words and not ctx.exists(key)):
+    old = ctx.get_string(key) if b"GET" in flags else None
+    if (b"NX" in flags and ctx.exists(key)) or (b"XX" in flags and not ctx.exists(key)):
         return old
-    if b"KEEPTTL" in words:
+    if b"KEEPTTL" in flags:
         ctx.replace_string(key, value)
         ctx.notify(STRING_EVENT, "set", key)
     else:
         _set(ctx, key, value, expire_at)
-    return old if b"GET" in words else OK
+    return old if b"GET" in flags else OK
 
 
 @command("SETNX", arity=3, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
@@ -129,7 +129,7 @@ def getdel(ctx: Context, args: Args) -> bytes | None:
 
 @command("GETEX", arity=-2, flags=WRITE | FAST, keys=FIRST, work=2)
 def getex(ctx: Context, args: Args) -> bytes | None:
-    """Return a string, and change its deadline."""
+    """Return a string, and change its TTL."""
     options = parse_options(args, 2, (b"PERSIST",))
     key = args[1]
     value = ctx.get_string(key)
@@ -137,7 +137,7 @@ def getex(ctx: Context, args: Args) -> bytes | None:
         return None
     if options.unit is not None:
         expire_key(ctx, key, options.expire_at(ctx.now_ms, "getex"))
-    elif options.words:
+    elif options.flags:
         remove_ttl(ctx, key)
     return value
 
@@ -214,7 +214,7 @@ def strlen(ctx: Context, args: Args) -> int:
 @command("GETRANGE", arity=4, flags=READONLY, keys=FIRST)
 @command("SUBSTR", arity=4, flags=READONLY, keys=FIRST)
 def getrange(ctx: Context, args: Args) -> bytes:
-    """Return a part of a string. Start and end belong to the part. Negative ones count from the end."""
+    """Return a part of a string. Start and end are inclusive. Negative ones count from the end."""
     start, end = parse_int64(args[2]), parse_int64(args[3])
     length = ctx.string_length(args[1])
     if start < 0 and end < 0 and start > end:
@@ -228,7 +228,7 @@ def getrange(ctx: Context, args: Args) -> bytes:
 
 @command("SETRANGE", arity=4, flags=WRITE | DENY_OOM, keys=FIRST)
 def setrange(ctx: Context, args: Args) -> int:
-    """Overwrite a part of a string; return its length. Zero bytes fill a gap behind the old end."""
+    """Overwrite a part of a string; return its length. Zero bytes fill a gap after the old end."""
     key, part = args[1], args[3]
     offset = parse_int64(args[2])
     if offset < 0:
@@ -287,16 +287,16 @@ def incrbyfloat(ctx: Context, args: Args) -> bytes:
 def lcs(ctx: Context, args: Args) -> Reply:
     """Return the longest common subsequence of two strings: its bytes, its length, or where it is."""
     first, second = (_lcs_string(ctx, key) for key in args[1:3])
-    words, shortest = _parse_lcs_options(args)
+    flags, shortest = _parse_lcs_options(args)
     rows = _lcs_rows(ctx, first, second)
     length = len(second) - rows[-1].bit_count() if rows else 0
-    if b"LEN" in words:
+    if b"LEN" in flags:
         return length
     ranges = _lcs_ranges(first, second, rows)
-    if b"IDX" not in words:
+    if b"IDX" not in flags:
         return b"".join(first[start : start + size] for start, _, size in reversed(ranges))
     matches = [
-        [[start, start + size - 1], [other, other + size - 1], *([size] if b"WITHMATCHLEN" in words else [])]
+        [[start, start + size - 1], [other, other + size - 1], *([size] if b"WITHMATCHLEN" in flags else [])]
         for start, other, size in ranges
         if size >= shortest
     ]
@@ -314,19 +314,19 @@ def _lcs_string(ctx: Context, key: bytes) -> bytes:
 
 def _parse_lcs_options(args: Args) -> tuple[set[bytes], int]:
     """Return the options without a value, and that of MINMATCHLEN."""
-    words: set[bytes] = set()
+    flags: set[bytes] = set()
     shortest = 0
     options = iter(args[3:])
     for option in map(bytes.upper, options):
         if option in (b"LEN", b"IDX", b"WITHMATCHLEN"):
-            words.add(option)
+            flags.add(option)
         elif option == b"MINMATCHLEN" and (value := next(options, None)) is not None:
             shortest = parse_int64(value)
         else:
             raise syntax_error()
-    if words >= {b"LEN", b"IDX"}:
+    if flags >= {b"LEN", b"IDX"}:
         raise ReplyError("ERR", "If you want both the length and indexes, please just use IDX.")
-    return words, shortest
+    return flags, shortest
 
 
 def _lcs_rows(ctx: Context, first: bytes, second: bytes) -> list[int]:

@@ -1,8 +1,8 @@
-"""GET, SET, SETEX, PSETEX and INCR, many calls at once: the `together` functions of these commands.
+"""The batch functions of GET, SET, SETEX, PSETEX and INCR.
 
-Most traffic consists of these commands. To run a thousand of them by columns takes about half of the time
-that a thousand calls of their functions take. They run here only if nothing can go wrong and no unusual
-option is given; otherwise the command's own function runs.
+Most traffic consists of these commands. A uniform batch runs by columns, which is faster than one call for
+each command. Commands run here only if nothing can go wrong and no unusual option is given; otherwise the
+command's own function runs.
 """
 
 from typing import Final
@@ -39,7 +39,7 @@ def get_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
 
 
 def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> int:
-    """Do the work of `get_many`. Return how many keys there are not."""
+    """Do the work of `get_many`. Return the number of missing keys."""
     missing = 0
     for start in range(0, len(keys), PREFETCH_KEYS):
         for stored in context.data.records.get_many(keys[start : start + PREFETCH_KEYS]):
@@ -47,7 +47,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
                 missing += 1
                 replies.append(None)
                 continue
-            if stored[0] == STRING:  # Neither a deadline nor a reference.
+            if stored[0] == STRING:  # Neither an expire time nor a reference.
                 replies.append(stored[VALUE_AT:])
             elif stored[0] != STRING | HAS_TTL:
                 return missing
@@ -95,9 +95,9 @@ def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
 
 
 def increment(context: Context, key: bytes, amount: int) -> int:
-    """Add to the number that a string holds, 0 for a missing key, and return the sum. Its deadline stays.
+    """Add to the number that a string holds, 0 for a missing key, and return the sum. Its TTL stays.
 
-    This function is here, because functions of commands are not compiled, and INCR comes in large batches.
+    This function is here because this module is compiled, and INCR comes in large batches.
 
     Raises:
         ReplyError: The key is of another type, the string is no number, or the sum needs more than 64
@@ -140,7 +140,7 @@ def _set_strings(
     """Set strings, and report the effects that single commands would have."""
     wanted = context.effects.wanted & (STRING_EVENT | GENERIC_EVENT | EXPIRED_EVENT | NEW_EVENT)
     if wanted and (context.data.first_expiry <= context.now_ms or context.effects.wanted & NEW_EVENT):
-        return []  # Events of expired and of new keys come between those of the commands.
+        return []  # Notifications of expired and of new keys come between those of the commands.
     context.data.set_strings(keys, values, expiries, context.next_revisions(len(keys)))
     if wanted:
         for key in keys:
