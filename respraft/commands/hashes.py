@@ -161,7 +161,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
 def hscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some fields with their values."""
     cursor, items = scan_elements(ctx, args, Hash, itemgetter(0))
-    return [cursor, [part for item in items for part in item]]
+    return [cursor, [each for item in items for each in item]]
 
 
 @command("HRANDFIELD", arity=-2, flags=READONLY, keys=FIRST, work=5)
@@ -198,7 +198,7 @@ def _read_all(ctx: Context, args: Args) -> list[bytes]:
     ctx.spend_bytes(found.size)
 
     def part(first: int, last: int) -> list[bytes]:
-        return [part for item in found.items_at(list(range(first, last))) for part in item]
+        return [each for item in found.items_at(list(range(first, last))) for each in item]
 
     return read_all(ctx, args, found, found.places, part)
 

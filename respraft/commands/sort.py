@@ -96,9 +96,9 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
         return []
     if record.type not in (LIST, SET, SORTED_SET):
         raise wrong_type()
-    as_it_lies = options.as_it_lies
+    unsorted = options.unsorted
     in_script = ctx.scripting.running and ctx.compat.redis_edge_replies
-    if as_it_lies and record.type == SET and (in_script or options.target is not None):
+    if unsorted and record.type == SET and (in_script or options.target is not None):
         # A set has no order, and what is stored must not depend on chance.
         unsorted, options.by, options.alphabetical = False, None, True
     size, elements = _elements(ctx, key, record.type, reverse=unsorted and options.descending)
