@@ -183,12 +183,12 @@ async def _start(
     if config.node.watchdog_s:
         undo.enter_context(supervision.watched(record, config.node.watchdog_s))
     node.start()
-    if server.comparing is not None:
-        comparing = asyncio.create_task(server.comparing.run())
-        undo.callback(server.comparing.close)
+    if server.consistency_check is not None:
+        comparing = asyncio.create_task(server.consistency_check.run())
+        undo.callback(server.consistency_check.close)
         undo.callback(comparing.cancel)
-    if server.divergence is not None:
-        undo.callback(asyncio.create_task(server.divergence.run()).cancel)
+    if server.fingerprint_check is not None:
+        undo.callback(asyncio.create_task(server.fingerprint_check.run()).cancel)
     quiet_garbage_collector()
     metrics.watch_garbage_collector()
     return server

@@ -4,7 +4,7 @@ A node tells the others its last events when a link comes up, and whenever there
 a period of the status page. The events of a node that has stopped stay on the pages of the others.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from typing import Annotated, Final
 
 import msgspec
@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
+from respraft.server.runtime.bus import Send
 from respraft.server.stats.events import EVENTS_MAX, Event, EventLog
 
 TOLD_MAX: Final = 30
@@ -37,15 +38,15 @@ _decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=
 
 
 class ClusterEvents(BusReceiver):
-    def __init__(self, own: EventLog, tell: Callable[[NodeId, bytes], None]) -> None:
+    def __init__(self, own: EventLog, send: Send) -> None:
         """Begin without events of other nodes.
 
         Args:
             own: What this node has logged.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
         """
         self._own = own
-        self._tell = tell
+        self._send_to = send
         self._told: dict[NodeId, bytes] = {}  # The last notice to each connected node.
         self._others: dict[NodeId, list[Event]] = {}
 
@@ -59,7 +60,7 @@ class ClusterEvents(BusReceiver):
         for peer, told in self._told.items():
             if told != notice:
                 self._told[peer] = notice
-                self._tell(peer, notice)
+                self._send_to(peer, notice)
 
     def last(self, node_id: NodeId, members: Collection[NodeId]) -> list[ClusterEvent]:
         """Return the last events of the cluster, the newest one at the end.

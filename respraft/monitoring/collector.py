@@ -76,13 +76,13 @@ class Figures:
         self._totals: dict[int, float] = {}
         self._peers: set[NodeId] = set()  # Peers that have metrics.
         self._leader = NOBODY
-        self._large = LargeKeyMonitor(server.slow_log.meter.large, server.client_config, time.monotonic)
+        self._large = LargeKeyMonitor(server.stats.meter.large, server.config.client, time.monotonic)
         self._families = GroupTimes(server.table.commands)
 
     def collect(self) -> None:
         """Move the samples into the histograms. Call this about once a second, so that there are few
         samples."""
-        driver = self._server.driver
+        driver = self._server.node.driver
         samples = self._server.replica.take_samples()
         metrics.COMMAND_SECONDS.add([took_ms / 1000 for took_ms in samples.batch_ms])
         metrics.BATCH_COMMANDS.add(samples.batch_commands)
@@ -107,7 +107,7 @@ class Figures:
         self._set_raft(state)
         self._set_replica(state)
         self._set_storage()
-        self._set_clients(server.totals())
+        self._set_clients(server.stats.totals())
         peers = server.node.network.status()
         self._forget_peers(self._peers - peers.keys())
         self._peers = set(peers)
@@ -145,14 +145,14 @@ class Figures:
         self._raise(metrics.PROPOSALS_LOST, state.lost_total)
         self._raise(metrics.COMMANDS_WRITE, counters.own_commands)
         self._raise(metrics.COMMANDS_READ, counters.reads_answered)
-        self._raise(metrics.COMMANDS_LOCAL, self._server.local_commands)
+        self._raise(metrics.COMMANDS_LOCAL, self._server.stats.local_commands)
         self._raise(metrics.READ_ROUNDS, counters.barriers_asked)
         self._raise(metrics.FORWARDED_BATCHES, counters.forwards_sent)
         self._raise(metrics.DUPLICATES_SKIPPED, counters.batches_skipped)
         self._raise(metrics.SNAPSHOTS_INSTALLED, counters.snapshots_installed)
         self._raise(metrics.REPLIES_LOST, counters.replies_lost)
-        self._raise(metrics.INTERNAL_ERRORS, self._server.slow_log.meter.internal_errors)
-        families = self._families.totals(self._server.usage())
+        self._raise(metrics.INTERNAL_ERRORS, self._server.stats.meter.internal_errors)
+        families = self._families.totals(self._server.stats.meter.usage())
         metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in families.items()})
         metrics.PENDING_BATCHES.set(state.outstanding)
         metrics.IN_FLIGHT_BYTES.set(state.in_flight_bytes)
@@ -160,11 +160,11 @@ class Figures:
     def _set_storage(self) -> None:
         server = self._server
         self._raise(metrics.LOG_WRITTEN_BYTES, server.node.log_store.status().written_bytes)
-        metrics.STATE_KEYS.set(sum(size.keys for size in server.database_sizes().values()))
-        metrics.UNLOADABLE_ITEMS.set(server.unloadable_items())
+        metrics.STATE_KEYS.set(sum(size.keys for size in server.stats.database_sizes().values()))
+        metrics.UNLOADABLE_ITEMS.set(server.stats.unloadable_items())
         metrics.LARGE_COLLECTIONS.set(self._large.count)
         metrics.LARGEST_COLLECTION_ELEMENTS.set(self._large.elements)
-        data_dir = server.node_config.node.data_dir
+        data_dir = server.config.node.data_dir
         metrics.DISK_BYTES_RAFT.set(size_of(data_dir / "raft"))
         metrics.DISK_BYTES_STATE.set(size_of(data_dir / "state"))
         metrics.DISK_FREE_BYTES.set(free_bytes_of(data_dir))
@@ -177,7 +177,7 @@ class Figures:
         metrics.SNAPSHOTS_UNDER_WAY.set(len(server.node.states.sending))
 
     def _set_clients(self, counters: Counters) -> None:
-        metrics.CONNECTED_CLIENTS.set(self._server.connected_clients)
+        metrics.CONNECTED_CLIENTS.set(len(self._server.clients.by_id))
         self._raise(metrics.REJECTED_CONNECTIONS, counters.rejected)
         self._raise(metrics.CLIENT_RECEIVED_BYTES, counters.input_bytes)
         self._raise(metrics.CLIENT_SENT_BYTES, counters.output_bytes)

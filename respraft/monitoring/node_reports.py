@@ -15,6 +15,7 @@ import msgspec
 from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
+from respraft.server.runtime.bus import Send
 from respraft.server.stats.diagnosis import SILENT, STOPPED, NodeView
 from respraft.server.stats.status import MemberStatus, NodeStatus
 
@@ -59,7 +60,7 @@ class Reports(BusReceiver):
 
     def __init__(
         self,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         *,
         applied_index: Callable[[], Index],
         monotonic_s: Callable[[], float] = time.monotonic,
@@ -68,12 +69,12 @@ class Reports(BusReceiver):
         """Begin without reports.
 
         Args:
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             applied_index: Returns the last entry that this node has applied.
             monotonic_s: The clock for the age of reports.
             wall_ms: Unix time.
         """
-        self._tell = tell
+        self._send_to = send
         self._applied_index = applied_index
         self._monotonic_s = monotonic_s
         self._wall_ms = wall_ms
@@ -87,7 +88,7 @@ class Reports(BusReceiver):
         for peer in self._linked:
             lacks = set(self._known[peer].report.node.peers_down if peer in self._known else ())
             others = [self._renewed(self._known[each]) for each in lacks if self._is_direct(each)]
-            self._tell(peer, _encode([own, *others]))
+            self._send_to(peer, _encode([own, *others]))
 
     def nodes(
         self, own: Report, members: Sequence[MemberStatus], peers: Mapping[NodeId, PeerStatus]

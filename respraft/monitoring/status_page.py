@@ -28,8 +28,10 @@ from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports, node_of
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
-from respraft.server.clients.auth import Accounts, Gate, host_of
+from respraft.server.clients.auth import Accounts
+from respraft.server.clients.gate import Gate, host_of
 from respraft.server.commands.table import COMMANDS
+from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.diagnosis import SILENT, Verdict, end_of_log, judge
@@ -41,9 +43,6 @@ PERIOD_S: Final = 1.0
 HISTORY_S: Final = 300
 """How long the page remembers the load."""
 
-REPORTS: Final = b"r"
-EVENTS: Final = b"e"
-"""Topics of the notices."""
 
 _HIDDEN: Final = "its address"
 """What strangers read in place of an address."""
@@ -269,14 +268,14 @@ def _login_of(authorization: str) -> tuple[bytes, bytes]:
 
 def page_of(server: Server) -> StatusPage:
     """Return the page of a node. From now on, the node takes the reports and events of others."""
-    reports = Reports(server.notices.sender(REPORTS), applied_index=lambda: server.replica.applied_index)
-    server.notices.receive(REPORTS, reports)
-    events = ClusterEvents(server.events, server.notices.sender(EVENTS))
-    server.notices.receive(EVENTS, events)
+    reports = Reports(server.bus.sender(Topic.REPORTS), applied_index=lambda: server.replica.applied_index)
+    server.bus.receive(Topic.REPORTS, reports)
+    events = ClusterEvents(server.stats.events, server.bus.sender(Topic.EVENTS))
+    server.bus.receive(Topic.EVENTS, events)
     return StatusPage(
         reports,
         events,
-        status=server.raft_status,
+        status=server.stats.raft_status,
         peers=server.node.network.status,
         ready=lambda: readiness(server.replica),
         writes=lambda: server.replica.counters.commands_applied,

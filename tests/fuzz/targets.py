@@ -124,17 +124,17 @@ def notices(data: bytes) -> None:
 
 async def _take_bus_message(data: bytes) -> None:
     standin = cast(Any, Standin(NOTIFIED.nodes[1], Path()))
-    comparing = ConsistencyCheck(standin, tell=_to_nobody, scan=Future)
+    comparing = ConsistencyCheck(standin, send=_to_nobody, scan=Future)
     copies = ReplicaWaits(
-        asyncio.get_running_loop(), tell=_to_nobody, applied_index=lambda: 7, certain=lambda: 1
+        asyncio.get_running_loop(), send=_to_nobody, applied_index=lambda: 7, guaranteed=lambda: 1
     )
     neighbours = RemoteSubscribers(
-        tell=_to_nobody, count=lambda *_: 0, names=lambda: iter(()), call_soon=lambda _call: None
+        send=_to_nobody, count=lambda *_: 0, names=lambda: iter(()), call_soon=lambda _call: None
     )
     reports = Reports(_to_nobody, applied_index=lambda: 7)
     events = ClusterEvents(EventLog(), _to_nobody)
     interests = CommitHints(
-        make_effects(), tell=_to_nobody, other_leader=lambda: 1, report_commit=lambda _: None
+        make_effects(), send=_to_nobody, other_leader=lambda: 1, report_commit=lambda _: None
     )
     for receiver in (comparing, copies, interests, neighbours, reports, events):
         receiver.link_up(2)

@@ -43,7 +43,7 @@ async def running(config: Config) -> AsyncIterator[tuple[Server, list[tuple[byte
         await node.listen()
         server = Server(node, table=COMMANDS, keyspace=node.machine)
         published: list[tuple[bytes, bytes]] = []
-        server.key_events.start(
+        server.notifications.start(
             lambda messages: published.extend([(channel, text) for _, channel, text in messages])
         )
         await server.listen(config.client.listen)

@@ -88,6 +88,6 @@ class Room:
         """Return an error whose code names the refusal."""
         return ReplyError(refusal.name, "refused")
 
-    def stocks(self) -> ReadyKeys:
+    def ready_keys(self) -> ReadyKeys:
         """See `waiting.Owner`."""
         return self._node.machine.stocks(self._node.replica.log_time_ms)

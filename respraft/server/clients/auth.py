@@ -20,19 +20,16 @@ from typing import Any, Final, Protocol
 from weakref import WeakKeyDictionary
 
 from respraft.compat import CURRENT, Compat
-from respraft.config import KIB, ClientConfig, is_loopback
 from respraft.engine.acl import Denial, User, changed, hash_of, unreadable_error
 from respraft.engine.acl_users import DEFAULT, Users, needs_check, original, refuse
-from respraft.engine.definition import CALLS, NO_AUTH, Args, Definition
+from respraft.engine.definition import CALLS, Args, Definition
 from respraft.engine.effects import USERS_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.table import CommandTable
 from respraft.node.interface import EffectReceiver
 from respraft.replica.command_group import CommandGroup
-from respraft.replica.state_machine import Command
-from respraft.resp.errors import ReplyError, not_authenticated, quoted, wrong_password
+from respraft.resp.errors import ReplyError, quoted, wrong_password
 from respraft.resp.replies import Reply
-from respraft.resp.requests import RequestLimits
 from respraft.server.runtime.effect_queue import EffectQueue
 
 MERGED_MS: Final = 60_000
@@ -70,22 +67,6 @@ class Account(Caller, Protocol):
     def renew_check(self) -> None: ...
 
 
-class Host(Protocol):
-    """The node whose state has the users."""
-
-    def has_caught_up(self) -> bool:
-        """Tell whether it has applied all entries that were committed before its start."""
-        ...
-
-    def expel(self, client: Any) -> None:
-        """Close a connection at once, and drop its commands."""
-        ...
-
-    def keep_users(self) -> None:
-        """Make the present users durable soon. Without a leader, a node cannot replay the end of its log."""
-        ...
-
-
 @dataclass(slots=True)
 class LogEntry:
     """An entry of ACL LOG."""
@@ -109,7 +90,7 @@ class Accounts(EffectReceiver):
         table: CommandTable,
         *,
         requirepass: str,
-        clients: Callable[[], Iterable[Account]],
+        clients: Iterable[Account],
         dismiss: Callable[[Any], None],
         now_ms: Callable[[], float],
         log_max: Callable[[], int],
@@ -119,7 +100,7 @@ class Accounts(EffectReceiver):
         Args:
             table: The commands.
             requirepass: Password of the user `default`, or "".
-            clients: Returns all connections.
+            clients: All connections. Some may be closed during an iteration.
             dismiss: Closes a connection, after the reply to its last command.
             now_ms: A clock that never goes back.
             log_max: Returns how many entries ACL LOG may have.
@@ -137,9 +118,11 @@ class Accounts(EffectReceiver):
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
         self._reported: list[bytes] = []  # Unreadable users.
-        self._host: Host | None = None
-        self._catching_up: Host | None = None  # The host, until it has caught up.
-        self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Password hashes until then.
+        self._catching_up = False  # True: logins are checked again after each change.
+        self._has_caught_up: Callable[[], bool] = lambda: True
+        self._expel = dismiss
+        self._flush: Callable[[], None] = lambda: None
+        self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
 
@@ -150,7 +133,9 @@ class Accounts(EffectReceiver):
         *,
         describe: Callable[[Any], bytes],
         keeps_channels: Callable[[Any], bool],
-        host: Host | None = None,
+        has_caught_up: Callable[[], bool],
+        expel: Callable[[Any], None],
+        flush: Callable[[], None],
     ) -> None:
         """Use the users of the replicated state from now on.
 
@@ -159,9 +144,14 @@ class Accounts(EffectReceiver):
             effects: Tell when they change.
             describe: Returns a connection's line in CLIENT LIST.
             keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
-            host: The node. None: the users are never outdated.
+            has_caught_up: Tells whether the node has applied all entries committed before its start.
+            expel: Closes a connection at once, and drops its commands.
+            flush: Makes the users durable soon. Without a leader, a node cannot replay the end of its log.
         """
-        self._host = self._catching_up = host
+        self._catching_up = True
+        self._has_caught_up = has_caught_up
+        self._expel = expel
+        self._flush = flush
         self._users = users
         self._describe = describe
         self._keeps_channels = keeps_channels
@@ -229,7 +219,7 @@ class Accounts(EffectReceiver):
         if user is None or not user.has_password(password):
             self._note(client, AUTH, command, name)
             raise wrong_password()
-        if self._catching_up is not None:
+        if self._catching_up:
             self._early[client] = hash_of(password)
         return user
 
@@ -280,15 +270,14 @@ class Accounts(EffectReceiver):
         users = self._users()
         if users is not None and users.changes != self._known:
             self.renew()
-        if self._catching_up is not None and self._catching_up.has_caught_up():
-            self._catching_up = None
+        if self._catching_up and self._has_caught_up():
+            self._catching_up = False
             self._early.clear()
 
     def on_effects(self, _effects: Sequence[Any]) -> None:
         """Take over new rules."""
         self.renew()
-        if self._host is not None:
-            self._host.keep_users()
+        self._flush()
 
     def on_effects_missed(self) -> None:
         """Take over new rules, if there are some."""
@@ -298,14 +287,14 @@ class Accounts(EffectReceiver):
         """Give all connections the present rules of their users. Close those that have lost their user."""
         users = self._users()
         self._known = 0 if users is None else users.changes
-        for client in list(self._clients()):
+        for client in self._clients:
             user = self.present(client.user.name)
             if user is client.user:
                 continue
             client.user = user or User(client.user.name)  # A new one has no rights.
             client.renew_check()
-            if self._catching_up is not None and client.authenticated and not self._could_log_in(client):
-                self._catching_up.expel(client)
+            if self._catching_up and client.authenticated and not self._could_log_in(client):
+                self._expel(client)
             elif user is None or not self._keeps_channels(client):
                 self._dismiss(client)
 
@@ -356,90 +345,3 @@ def still_allowed(
         if isinstance(refusal, ReplyError) and position + number < len(allowed):
             allowed[position + number] = refusal
     return allowed
-
-
-# Decide which clients may run commands, and limit the others.
-#
-# If the user `default` has a password (`client.requirepass`, or ACL SETUSER), a client can only log in at
-# first, and has low limits. If it has none, the node serves only clients on its own machine, unless
-# `client.trust_network` is set. Other clients get an error and are closed.
-
-
-LIMITS: Final = RequestLimits(
-    arguments_max=10,
-    bulk_bytes_max=16 * KIB,
-    inline_bytes_max=16 * KIB,
-    header_bytes_max=64,
-    authenticated=False,
-)
-"""Limits for a client that has not sent the password. The first two are the same as in Redis."""
-
-INPUT_BYTES_MAX: Final = 20 * KIB
-"""Maximum size of all commands of a client that has not sent the password. The longest argument fits. Ten
-thousand clients that send this much and then stop take 200 MB."""
-
-OUTPUT_BYTES_MAX: Final = KIB
-"""Maximum size of the replies that a client without the password has not read, as in Redis."""
-
-COMMANDS_MAX: Final = 100
-"""Maximum number of commands before the password. Client libraries need one or two. The limit makes floods of
-commands cheaper for the node, and slows down an attacker who tries passwords."""
-
-DENIED_COMMANDS_MAX: Final = 4
-"""Maximum number of commands if the node has no password, so that the client can never log in. redis-py
-ignores the replies to its first two commands (CLIENT SETINFO). The third reply shows the reason to the
-user."""
-
-
-class Gate:
-    """The rules of one node. While a client has not logged in, `check` replaces the check of the command
-    table."""
-
-    def __init__(self, config: ClientConfig, table: CommandTable, accounts: Accounts) -> None:
-        """Take the rules from `config` and `accounts`. `table` has all commands of the server."""
-        self._table = table
-        self._accounts = accounts
-        self._trusts_network = config.trust_network
-
-    @property
-    def commands_max(self) -> int:
-        """The connection is closed after this many commands."""
-        return DENIED_COMMANDS_MAX if self._accounts.is_open else COMMANDS_MAX
-
-    @property
-    def complaint(self) -> str:
-        """What to log when a client is refused; "" if clients can log in."""
-        text = "refused: without a password this node serves only its own machine. Set client.requirepass"
-        return text if self._accounts.is_open else ""
-
-    def holds(self, host: str) -> bool:
-        """Return whether a client that connects from `host` must log in first, or is refused."""
-        return not self._accounts.is_open or not (self._trusts_network or is_loopback(host))
-
-    def check(self, args: Command) -> Definition | ReplyError:
-        """Return the definition of a command that may run without the password, or the error that refuses
-        it."""
-        if self._accounts.is_open:
-            return ReplyError(
-                "DENIED",
-                "this node has no password, so it serves only clients on its own machine. To serve others, "
-                "set client.requirepass in the configuration of every node and start it again. Or set "
-                "client.trust_network = true, which lets everybody read, change and delete everything.",
-            )
-        spec = self._table.check(args)
-        if isinstance(spec, ReplyError) or spec.flags & NO_AUTH:
-            return spec
-        return not_authenticated()
-
-
-def host_of(address: str) -> str:
-    """Return the host of a client's address, without brackets; "" if the address is not known."""
-    return address.rpartition(":")[0].strip("[]")
-
-
-def address_text(address: object) -> str:
-    """Return host:port of a socket's address."""
-    if isinstance(address, tuple) and len(address) >= 2:
-        host, port = address[0], address[1]
-        return f"[{host}]:{port}" if ":" in str(host) else f"{host}:{port}"
-    return str(address or "")

@@ -235,7 +235,7 @@ class Owner(Protocol):
 
     def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
-    def stocks(self) -> ReadyKeys: ...
+    def ready_keys(self) -> ReadyKeys: ...
 
 
 class BlockedClients:
@@ -363,7 +363,7 @@ class BlockedClients:
         steps = keys = 0
         for name, kind in pushes:  # The list grows, because a try of BLMOVE is a push, too.
             queues = self._queues.get(name)
-            if queues is None or self._owner.stocks().type_of(*name) not in (0, kind):
+            if queues is None or self._owner.ready_keys().type_of(*name) not in (0, kind):
                 continue
             first = first or name
             for queue in queues.values():
@@ -427,12 +427,12 @@ class BlockedClients:
 
     def _needs_try(self, waiter: BlockedClient) -> bool:
         """Tell whether a new client would have a reply now. Only a try tells XREAD what `$` means."""
-        stocks = self._owner.stocks()
-        if waiter.reads or not waiter.takes or stocks.has_no_room_for(waiter.definition):
+        ready = self._owner.ready_keys()
+        if waiter.reads or not waiter.takes or ready.has_no_room_for(waiter.definition):
             return True
         if waiter.group is None:  # A list or a sorted set is never empty.
-            return any(stocks.type_of(*name) for name in waiter.keys)
-        return any(_stock(stocks, waiter, name, 1) != 0 for name in waiter.keys)
+            return any(ready.type_of(*name) for name in waiter.keys)
+        return any(_available(ready, waiter, name, 1) != 0 for name in waiter.keys)
 
     def _ask_for_new(self) -> None:
         """Request one barrier for all new clients, unless they are tried or served already."""
@@ -474,9 +474,9 @@ class BlockedClients:
         """Give a client nil if its keys have nothing, not even for those who have waited longer."""
         self._serve_with(waiter)
         if _is_idle(waiter):
-            stocks = self._owner.stocks()
-            if any(_stock(stocks, waiter, name, 1) != 0 for name in waiter.keys):
-                self._try(waiter, names=_keys_to_try(stocks, waiter))
+            ready = self._owner.ready_keys()
+            if any(_available(ready, waiter, name, 1) != 0 for name in waiter.keys):
+                self._try(waiter, names=_keys_to_try(ready, waiter))
             else:
                 self._finish(waiter, NULL_ARRAY)
 
@@ -493,8 +493,8 @@ class BlockedClients:
         self._checks = bool(names)
         if names:
             self._loop.call_later(CHECK_S, self._check)
-            stocks = self._owner.stocks()
-            self._serve({name: 0 for name in names if stocks.type_of(*name) != STREAM})
+            ready = self._owner.ready_keys()
+            self._serve({name: 0 for name in names if ready.type_of(*name) != STREAM})
 
     # -- Whom to try ---------------------------------------------------------------------------------
 
@@ -562,24 +562,24 @@ class BlockedClients:
 
     def _serve_queue(self, name: Name, queue: dict[BlockedClient, None], index: int = 0) -> None:
         """Try the clients of a queue that would find something. `index`: of the entry that has changed it."""
-        stocks = self._owner.stocks()
+        ready = self._owner.ready_keys()
         first = next(iter(queue))
-        if first.group is None and stocks.type_of(*name) != first.waits.type:
+        if first.group is None and ready.type_of(*name) != first.waits.type:
             return
-        due = self._due_readers(stocks, name, queue) if first.reads else self._due(stocks, name, queue)
-        if index and first.waits.type != STREAM and self._try_first_filled(stocks, name, due, index):
+        due = self._due_readers(ready, name, queue) if first.reads else self._due(ready, name, queue)
+        if index and first.waits.type != STREAM and self._try_first_filled(ready, name, due, index):
             return
         for waiter in due:
-            self._try(waiter, name, _keys_to_try(stocks, waiter))
+            self._try(waiter, name, _keys_to_try(ready, waiter))
 
-    def _due(self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]) -> list[BlockedClient]:
+    def _due(self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]) -> list[BlockedClient]:
         """Return the clients of a queue for whom the key has elements, without those that are tried.
 
         If there are many, the others follow when these have their replies.
         """
         first = next(iter(queue))
-        if first.group is not None and _stock(stocks, first, name, 0) is None:
-            return self._end_consumers(stocks, name, queue)
+        if first.group is not None and _available(ready, first, name, 0) is None:
+            return self._end_consumers(ready, name, queue)
         places: dict[BlockedClient, int] = {}  # How many elements go to the clients in front of each one.
         taken = keys = 0
         for number, waiter in enumerate(queue):
@@ -593,23 +593,23 @@ class BlockedClients:
                 taken += waiter.takes
         if not places:
             return []
-        stock = _stock(stocks, first, name, max(places.values()) + 1) or 0
-        return [waiter for waiter, place in places.items() if place < stock]
+        available = _available(ready, first, name, max(places.values()) + 1) or 0
+        return [waiter for waiter, place in places.items() if place < available]
 
     def _end_consumers(
-        self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+        self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
     ) -> list[BlockedClient]:
         """End the wait for a consumer group that is gone. Return the new clients, whose error the log gives.
 
         The state is newer than the one in which the others were blocked. So they need no further barrier.
         """
-        error = _NO_GROUP if stocks.type_of(*name) == STREAM else _NO_STREAM
+        error = _NO_GROUP if ready.type_of(*name) == STREAM else _NO_STREAM
         for waiter in [waiter for waiter in queue if waiter.waited and waiter.tried is None]:
             self._finish(waiter, error)
         return [waiter for waiter in queue if waiter.tried is None]
 
     def _due_readers(
-        self, stocks: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+        self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
     ) -> list[BlockedClient]:
         """Return readers that would find something. If there are many, the others follow in the next pass."""
         finds: dict[bytes, bool] = {}  # By id. Most readers have the same one.
@@ -622,7 +622,7 @@ class BlockedClients:
             if waiter.waited and waiter.tried is None:
                 after = min(waiter.ids_for(name))
                 if after not in finds:
-                    finds[after] = stocks.entries_after(*name, after, 1) > 0
+                    finds[after] = ready.entries_after(*name, after, 1) > 0
                 if finds[after]:
                     due.append(waiter)
                     keys += waiter.key_count
@@ -646,7 +646,7 @@ class BlockedClients:
         else:
             self._submit(request, [attributed(waiter.client.user, waiter.definition, args)], [])
 
-    def _try_first_filled(self, stocks: ReadyKeys, name: Name, due: list[BlockedClient], index: int) -> bool:
+    def _try_first_filled(self, ready: ReadyKeys, name: Name, due: list[BlockedClient], index: int) -> bool:
         """Let a key serve blocked clients before the keys that the same entry has filled later, as in Redis.
 
         The tries are one transaction that watches these keys. If one of them changes meanwhile, the clients
@@ -660,11 +660,11 @@ class BlockedClients:
             other
             for waiter, others in in_front.items()
             for other in others
-            if stocks.type_of(*other) == waiter.waits.type
+            if ready.type_of(*other) == waiter.waits.type
         ]
         if not filled or not all(waiter.waited for waiter in due):
             return False
-        if any(stocks.revision_of(*each) >> PLACE_BITS != index for each in (name, *filled)):
+        if any(ready.revision_of(*each) >> PLACE_BITS != index for each in (name, *filled)):
             return False
         if sum([waiter.memory_bytes for waiter in due]) > BATCH_BYTES_MAX:
             return False
@@ -672,9 +672,9 @@ class BlockedClients:
         watched = {name: None}
         for waiter in due:
             watched |= dict.fromkeys(in_front[waiter])
-            others = [other for other in _keys_to_try(stocks, waiter) or waiter.keys if other != name]
+            others = [other for other in _keys_to_try(ready, waiter) or waiter.keys if other != name]
             commands += all_attributed(waiter.client.user, [waiter.command_for([name, *others])])
-        revisions = [Watched(*each, stocks.revision_of(*each)) for each in watched]
+        revisions = [Watched(*each, ready.revision_of(*each)) for each in watched]
         transaction = encode_transaction(commands, [name[0]] * len(commands), revisions)
         self._submit(self._request(due, name, self._answered_together), [transaction], [])
         return True
@@ -765,12 +765,12 @@ class BlockedClients:
         """Return the reply to a blocked client, as Redis has it if a key is not what it was."""
         if error.code not in ("NOGROUP", "WRONGTYPE"):
             return error
-        stocks = self._owner.stocks()
+        ready = self._owner.ready_keys()
         if waiter.group is not None:
-            has_streams = all(stocks.type_of(*name) == STREAM for name in waiter.keys)
+            has_streams = all(ready.type_of(*name) == STREAM for name in waiter.keys)
             return _NO_GROUP if has_streams and error.code == "NOGROUP" else _NO_STREAM
         if waiter.waits.for_keys is None:
-            source, destination = [stocks.type_of(waiter.database, key) for key in waiter.args[1:3]]
+            source, destination = [ready.type_of(waiter.database, key) for key in waiter.args[1:3]]
             if source == LIST and destination not in (0, LIST):
                 return error
         return NULL_ARRAY  # The client waits until its key has the right type again.
@@ -811,25 +811,25 @@ def _is_idle(waiter: BlockedClient) -> bool:
     return waiter.tried is None and not waiter.reply.resolved
 
 
-def _stock(stocks: ReadyKeys, waiter: BlockedClient, name: Name, most: int) -> int | None:
+def _available(ready: ReadyKeys, waiter: BlockedClient, name: Name, most: int) -> int | None:
     """Return how many elements a key has for a client. Entries of a stream are counted up to `most`.
 
     Returns:
         None if the stream or the consumer group of the client is missing.
     """
-    if stocks.type_of(*name) != waiter.waits.type:
+    if ready.type_of(*name) != waiter.waits.type:
         return 0 if waiter.group is None else None
     if waiter.waits.type != STREAM:
-        return stocks.length_of(*name)
-    after = min(waiter.ids_for(name)) if waiter.group is None else stocks.last_delivered(*name, waiter.group)
-    return None if after is None else stocks.entries_after(*name, after, most)
+        return ready.length_of(*name)
+    after = min(waiter.ids_for(name)) if waiter.group is None else ready.last_delivered(*name, waiter.group)
+    return None if after is None else ready.entries_after(*name, after, most)
 
 
-def _keys_to_try(stocks: ReadyKeys, waiter: BlockedClient) -> list[Name] | None:
+def _keys_to_try(ready: ReadyKeys, waiter: BlockedClient) -> list[Name] | None:
     """Return the keys of a blocked client without those of another type. None: all of its keys."""
     if len(waiter.keys) == 1 or not waiter.waited or waiter.group is not None:
         return None
-    names = [name for name in waiter.keys if stocks.type_of(*name) in (0, waiter.waits.type)]
+    names = [name for name in waiter.keys if ready.type_of(*name) in (0, waiter.waits.type)]
     return None if len(names) == len(waiter.keys) else names
 
 

@@ -1,15 +1,17 @@
-"""WATCH for absent keys: tell a connection when something happens to such a key.
+"""WATCH: the keys that the connections of this node watch.
 
-For other keys, EXEC compares revisions (`multi.py`).
+EXEC compares the revisions of the keys in the log (`multi.py`). An absent key has no revision, so
+`AbsentKeys` tells a connection when something happens to such a key.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, Protocol
 
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
 from respraft.node.interface import EffectReceiver
 from respraft.server.clients.multi import Watch
+from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 
 STEPS_MAX: Final = 20_000
@@ -129,3 +131,43 @@ class AbsentKeys(EffectReceiver):
             self._held[absence] = None
         else:
             self._held.pop(absence, None)
+
+
+class Watcher(Protocol):
+    """A connection that can watch keys."""
+
+    database: int
+    watch: Watch
+
+
+class WatchedKeys:
+    def __init__(
+        self,
+        effects: EffectQueue,
+        *,
+        holders_of: Callable[[bytes], set[int]],
+        applied_index: Callable[[], int],
+        log_checks_absence: Callable[[], bool],
+    ) -> None:
+        """`log_checks_absence` tells whether the log can check that a key has stayed absent."""
+        self._effects = effects
+        self._absent = AbsentKeys(effects, holders_of)
+        self._applied_index = applied_index
+        self._log_checks_absence = log_checks_absence
+
+    def add(self, client: Watcher, key: bytes, revision: int) -> None:
+        """Watch a key whose revision was just read, unless the client watches it already."""
+        if client.watch.revisions.setdefault((client.database, key), revision) == 0:
+            self._absent.add(client.watch, client.database, key, self._applied_index())
+
+    def settle(self, client: Watcher) -> Deferred:
+        """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
+        if self._log_checks_absence():
+            client.watch.unseen = self._applied_index() + 1 << PLACE_BITS
+        return self._effects.when_delivered()
+
+    def forget(self, client: Watcher) -> None:
+        """Carry out UNWATCH."""
+        if client.watch.revisions:
+            self._absent.remove(client.watch)
+            client.watch = Watch()

@@ -17,6 +17,7 @@ from typing import Final
 from respraft.engine.effect_types import Effect
 from respraft.node.interface import BusReceiver, EffectReceiver
 from respraft.raft.message import NOBODY, NodeId
+from respraft.server.runtime.bus import Send
 from respraft.server.runtime.effect_queue import EffectQueue
 
 _KINDS: Final = struct.Struct("<I")
@@ -27,7 +28,7 @@ class CommitHints(EffectReceiver, BusReceiver):
         self,
         effects: EffectQueue,
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         other_leader: Callable[[], NodeId],
         report_commit: Callable[[NodeId], None],
     ) -> None:
@@ -35,12 +36,12 @@ class CommitHints(EffectReceiver, BusReceiver):
 
         Args:
             effects: Knows what the clients of this node wait for.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             other_leader: Returns the leader. NOBODY: there is none, or this node leads.
             report_commit: Lets this node tell a follower of all commits so far.
         """
         self._effects = effects
-        self._tell = tell
+        self._send_to = send
         self._other_leader = other_leader
         self._report_commit = report_commit
         self._told = 0  # The kinds that the leader was told since the last tick.
@@ -84,7 +85,7 @@ class CommitHints(EffectReceiver, BusReceiver):
     def _tell_leader(self, kinds: int) -> None:
         if kinds & ~self._told and (leader := self._other_leader()) != NOBODY:
             self._told |= kinds
-            self._tell(leader, _KINDS.pack(self._told))
+            self._send_to(leader, _KINDS.pack(self._told))
 
     def _listen(self) -> None:
         self._effects.listen(self, reduce(or_, self._followers.values(), 0))

@@ -33,6 +33,8 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
+from respraft.server.cluster.members import voters_of
+from respraft.server.runtime.bus import Send
 from respraft.server.stats import metrics
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong, unmark_wrong
@@ -202,18 +204,18 @@ class ConsistencyCheck(BusReceiver):
         self,
         node: ConsensusNode[Any],
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         scan: Callable[[], Future[Iterator[tuple[bytes, bytes]]]],
     ) -> None:
         """Compare whenever an entry asks for it. `run` does the rest.
 
         Args:
             node: This node.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             scan: Begins to read all rows of the state.
         """
         self._node = node
-        self._tell = tell
+        self._send_to = send
         self._scan = scan
         self._loop = asyncio.get_running_loop()
         self._compared_s = self._loop.time()  # When the last comparison began.
@@ -238,10 +240,10 @@ class ConsistencyCheck(BusReceiver):
                 handed_over = 0
                 self._begin_if_due()
             elif state.raft.leader == self._node.node_id:
-                await self._node.hand_over(successor(self._node.node_id, self._voters(), handed_over))
+                await self._node.hand_over(successor(self._node.node_id, voters_of(self._node), handed_over))
                 handed_over += 1
             elif state.raft.leader != NOBODY and not self._node.states.installing:
-                self._tell(state.raft.leader, WANTED)
+                self._send_to(state.raft.leader, WANTED)
             await asyncio.sleep(CHECK_S)
             if state.state_is_wrong and not self._node.replica.status().state_is_wrong:
                 unmark_wrong(self._node.config.node.data_dir)
@@ -278,7 +280,7 @@ class ConsistencyCheck(BusReceiver):
             told = _decode(data)
         except msgspec.DecodeError as error:
             raise ValueError(str(error)) from error
-        if told.version != build.VERSION or not self._voters():
+        if told.version != build.VERSION or not voters_of(self._node):
             return
         if told.index in self._told:
             self._told[told.index][sender] = told.digest
@@ -302,7 +304,7 @@ class ConsistencyCheck(BusReceiver):
         node = self._node
         if (
             node.replica.status().state_is_wrong
-            and self._voters() == (node.node_id,)
+            and voters_of(self._node) == (node.node_id,)
             and not node.states.installing
         ):
             _log.error(
@@ -312,10 +314,6 @@ class ConsistencyCheck(BusReceiver):
             node.driver.wake()
             node.replica.snapshots.keep_state()
             unmark_wrong(node.config.node.data_dir)
-
-    def _voters(self) -> Collection[NodeId]:
-        configuration = self._node.replica.status().raft.configuration
-        return configuration.voters() if configuration is not None else ()
 
     def _begin_if_due(self) -> None:
         interval_s = self._node.config.storage.compare_interval_s
@@ -340,7 +338,7 @@ class ConsistencyCheck(BusReceiver):
         notice = _encode(Told(build.VERSION, index, digest))
         configuration = self._node.replica.status().raft.configuration
         for peer in configuration.peers_of(node_id) if configuration is not None else ():
-            self._tell(peer, notice)
+            self._send_to(peer, notice)
         self._end_earlier()
         self._told[index] = {node_id: digest}
         for sender, early in self._early.items():
@@ -355,7 +353,7 @@ class ConsistencyCheck(BusReceiver):
         A connected node is only slow, or has left out a comparison. So its digests must be missing KEPT times
         until this node says that there is no majority.
         """
-        voters = self._voters()
+        voters = voters_of(self._node)
         earlier = sorted(self._told)
         for index in earlier:
             verdict = judge(self._told[index], voters, last=True)
@@ -368,7 +366,7 @@ class ConsistencyCheck(BusReceiver):
                 self._reported.pop(index, None)
 
     def _judge(self, index: Index) -> None:
-        self._conclude(index, judge(self._told[index], self._voters()))
+        self._conclude(index, judge(self._told[index], voters_of(self._node)))
 
     def _conclude(self, index: Index, verdict: Verdict) -> None:
         reported = self._reported.setdefault(index, set())

@@ -16,6 +16,7 @@ from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.replies import Reply
 from respraft.server.cluster.wait_replicas import Loop
+from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 
 WAIT_S: Final = 1.0
@@ -59,7 +60,7 @@ class FanOut(BusReceiver):
         self,
         loop: Loop,
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         answer: Callable[[Args, int], tuple[Part, int]],
         understood: Callable[[], bool],
     ) -> None:
@@ -67,14 +68,14 @@ class FanOut(BusReceiver):
 
         Args:
             loop: For timeouts.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             answer: Runs a command of another node's client for the clients of this node, beginning after the
                 client with an id. Returns a part of the reply, and the id after which the next part begins;
                 0: this was the last part.
             understood: Whether all nodes understand such questions.
         """
         self._loop = loop
-        self._tell = tell
+        self._send_to = send
         self._answer = answer
         self._understood = understood
         self._peers: set[NodeId] = set()
@@ -93,7 +94,7 @@ class FanOut(BusReceiver):
         self._last += 1
         question = self._questions[self._last] = _Question(args, set(self._peers), make_reply)
         for peer in self._peers:
-            self._tell(peer, _encode((QUESTION, self._last, 0, args)))
+            self._send_to(peer, _encode((QUESTION, self._last, 0, args)))
         self._loop.call_later(WAIT_S, self._finish, self._last)
         return question.reply
 
@@ -117,14 +118,14 @@ class FanOut(BusReceiver):
             raise ValueError(str(error)) from error
         if isinstance(content, list):
             part, after = self._answer(content, after)
-            self._tell(sender, _encode((ANSWER, number, after, part)))
+            self._send_to(sender, _encode((ANSWER, number, after, part)))
             return
         question = self._questions.get(number)
         if kind != ANSWER or question is None or sender not in question.peers:
             return
         question.parts.append(content)
         if after:
-            self._tell(sender, _encode((QUESTION, number, after, question.args)))
+            self._send_to(sender, _encode((QUESTION, number, after, question.args)))
         else:
             self._has_answered(number, sender)
 

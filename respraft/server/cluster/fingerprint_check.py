@@ -12,7 +12,7 @@ then gets the receiver's fingerprint later, and compares.
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -22,6 +22,8 @@ from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
 from respraft.server.cluster.consistency_check import VERSION_CHARACTERS_MAX, judge
+from respraft.server.cluster.members import voters_of
+from respraft.server.runtime.bus import Send
 from respraft.server.stats import metrics
 
 REPORT_S: Final = 0.1
@@ -60,7 +62,7 @@ class FingerprintCheck(BusReceiver):
         self,
         node: ConsensusNode[Any],
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         give_up: Callable[[], None],
         clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -68,13 +70,13 @@ class FingerprintCheck(BusReceiver):
 
         Args:
             node: This node.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             give_up: Stops serving clients until a snapshot has replaced the state.
             clock_s: Monotonic.
         """
         self._node = node
         self._own = node.replica.fingerprints
-        self._tell = tell
+        self._send_to = send
         self._give_up = give_up
         self._clock_s = clock_s
         self._connected: set[NodeId] = set()
@@ -136,7 +138,7 @@ class FingerprintCheck(BusReceiver):
             self._differing.pop(sender, None)
             self._wrong.discard(sender)
         else:
-            if sender not in self._wrong and sender in self._voters():
+            if sender not in self._wrong and sender in voters_of(self._node):
                 self._differing.setdefault(sender, self._clock_s())
             self._dispute(report.index)
         if report.index in self._disputes:
@@ -154,7 +156,7 @@ class FingerprintCheck(BusReceiver):
 
     def _tell_all(self, notice: bytes) -> None:
         for peer in sorted(self._connected):
-            self._tell(peer, notice)
+            self._send_to(peer, notice)
 
     def _dispute(self, index: Index) -> None:
         if index not in self._disputes:
@@ -166,7 +168,7 @@ class FingerprintCheck(BusReceiver):
     def _judge(self, index: Index, own: int) -> None:
         node_id = self._node.node_id
         values = {peer: b"%d" % value for peer, value in {**self._disputes[index], node_id: own}.items()}
-        wrong = judge(values, self._voters()).wrong
+        wrong = judge(values, voters_of(self._node)).wrong
         if node_id in wrong:
             metrics.FINGERPRINT_MISMATCHES.inc()
             _log.critical(
@@ -192,7 +194,3 @@ class FingerprintCheck(BusReceiver):
                 "It copies the data of the leader by itself",
                 peer,
             )
-
-    def _voters(self) -> Collection[NodeId]:
-        configuration = self._node.replica.status().raft.configuration
-        return configuration.voters() if configuration is not None else ()

@@ -22,7 +22,7 @@ from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.server.cluster.join import Joining, found
 from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, login_of
 from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.refusals import change_error, refusal_error
+from respraft.server.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 
 CHANGE_TIMEOUT_MS: Final = 15_000.0
 """How long to wait for a change of members. After that, the reply says that the outcome is unknown. A change
@@ -75,20 +75,14 @@ class _TransferReply:
         """Do nothing. `answer` has raised an error, because the connection of the client is broken."""
 
 
-def transfer_leadership(node: ConsensusNode[Any], to: NodeId) -> Deferred:
-    """Let another node lead. See `ServerView.transfer_leadership`."""
-    waiting = _TransferReply()
-    try:
-        node.ask_for_transfer(to, waiting)
-    except NotLeader:
-        raise no_leader() from None
-    except TransferRefused as refusal:
-        raise ReplyError("ERR", str(refusal)) from None
-    return waiting.reply
+def voters_of(node: ConsensusNode[Any]) -> tuple[NodeId, ...]:
+    """Return the voters of the newest configuration in a node's log."""
+    configuration = node.replica.status().raft.configuration
+    return () if configuration is None else configuration.voters()
 
 
 class Cluster:
-    """The `ClusterView` of one node, which the LOCAL commands use."""
+    """Changes members and leader. A refusal is a ReplyError, which is raised or becomes the reply."""
 
     def __init__(self, node: ConsensusNode[Any]) -> None:
         """Use the running event loop."""
@@ -98,13 +92,13 @@ class Cluster:
         self._joining = False
 
     def found(self, cluster_id: str) -> Reply:
-        """Create a cluster with this node as its only member."""
+        """Create a cluster that has only this node. Its default id is `cluster.id`, or a random one."""
         if self._joining:
             raise ReplyError("ERR", "this node is joining a cluster")
         return SimpleString(f"OK {found(self._node, cluster_id)}")
 
     def join(self, addresses: list[str], node_id: NodeId, *, voter: bool) -> Deferred:
-        """Join the cluster that one of `addresses` belongs to."""
+        """Join the cluster of the members at these client addresses. NOBODY: the cluster chooses the id."""
         if self._joining:
             raise ReplyError("ERR", "this node is joining a cluster already")
         joining = Joining(self._node, addresses, node_id=node_id, voter=voter)
@@ -120,7 +114,7 @@ class Cluster:
         return self._later(join())
 
     def change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
-        """Change the members of the cluster."""
+        """Ask the leader to change the members. `then` makes the reply when it is done."""
         if isinstance(action, MoveMember):
             return self._later(self._move(action, then))
         return self._change(action, then)
@@ -128,6 +122,21 @@ class Cluster:
     def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
         """Ask the node at the client address `address` to join this cluster."""
         return self._later(self._invite(address, node_id, voter=voter))
+
+    def transfer_leadership(self, to: NodeId) -> Deferred:
+        """Transfer leadership to a node, or to the best voter (NOBODY). The reply comes at the end.
+
+        Raises:
+            ReplyError: The transfer cannot begin. Nothing has changed.
+        """
+        client = _TransferReply()
+        try:
+            self._node.ask_for_transfer(to, client)
+        except NotLeader:
+            raise no_leader() from None
+        except TransferRefused as refusal:
+            raise ReplyError("ERR", str(refusal)) from None
+        return client.reply
 
     async def close(self) -> None:
         """Cancel all requests that are in progress."""
@@ -176,7 +185,7 @@ class Cluster:
         configuration = self._node.replica.status().raft.configuration
         own = configuration.member(self._node.node_id) if configuration is not None else None
         if own is None:
-            raise ReplyError("NOCLUSTER", "No Raft Cluster")
+            raise ReplyError("NOCLUSTER", NO_CLUSTER)
         words = ["RAFT.CLUSTER", "JOIN", own.client]
         words += ["ID", str(node_id)] if node_id != NOBODY else []
         words += [] if voter else ["LEARNER"]
@@ -217,4 +226,4 @@ def _refused(refusal: Refusal) -> ReplyError:
         return no_leader()
     if refusal is Refusal.OUTCOME_UNKNOWN:
         return ReplyError("TIMEOUT", "outcome unknown: the change may still happen; see RAFT.NODE LIST")
-    return refusal_error(refusal, no_cluster="No Raft Cluster")
+    return refusal_error(refusal)

@@ -15,6 +15,7 @@ from respraft.node.interface import BusReceiver
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
+from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 
 ASK_MIN_S: Final = 0.002
@@ -51,22 +52,22 @@ class ReplicaWaits(BusReceiver):
         self,
         loop: Loop,
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         applied_index: Callable[[], Index],
-        certain: Callable[[], int],
+        guaranteed: Callable[[], int],
     ) -> None:
         """Begin without clients that wait.
 
         Args:
             loop: For timeouts, and for repeated questions.
-            tell: Sends a notice to the same object of another node.
+            send: Sends a bus message.
             applied_index: Returns the last entry that this node has applied.
-            certain: Returns how many other nodes have each acknowledged write.
+            guaranteed: Returns how many other nodes have each acknowledged write.
         """
         self._loop = loop
-        self._tell = tell
+        self._send_to = send
         self._applied_index = applied_index
-        self._certain = certain
+        self._guaranteed = guaranteed
         self._positions: dict[NodeId, Index] = {}  # What the connected nodes have applied at least.
         self._waits: dict[object, _Wait] = {}  # By client.
         self._question: asyncio.Handle | None = None  # The next one.
@@ -98,15 +99,11 @@ class ReplicaWaits(BusReceiver):
         return self._begin(object(), wait, ALL_MS)  # Nothing can unblock it.
 
     def unblock(self, client: object, error: ReplyError | None) -> bool:
-        """End the wait of a client. Return whether it waits. See `ServerView.unblock`."""
+        """End the wait of a client. Return whether it waits. None: as after a timeout."""
         waits = client in self._waits
         if waits:
             self._finish(client, error)
         return waits
-
-    def leave(self, client: object) -> None:
-        """Forget a client that has disconnected."""
-        self.unblock(client, None)
 
     def close(self) -> None:
         """End all waits, because this node stops."""
@@ -126,7 +123,7 @@ class ReplicaWaits(BusReceiver):
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Answer the question of another node, or take its answer."""
         if not data:
-            self._tell(sender, _INDEX.pack(self._applied_index()))
+            self._send_to(sender, _INDEX.pack(self._applied_index()))
             return
         if len(data) != _INDEX.size:
             raise ValueError("it has no log index")
@@ -135,14 +132,14 @@ class ReplicaWaits(BusReceiver):
             raise ValueError(f"it has log index {index}")
         if sender in self._positions:
             self._positions[sender] = index
-        certain = self._certain()
-        for client in [client for client, wait in self._waits.items() if self._is_over(wait, certain)]:
+        guaranteed = self._guaranteed()
+        for client in [client for client, wait in self._waits.items() if self._is_over(wait, guaranteed)]:
             self._finish(client)
 
     # -- Private -------------------------------------------------------------------------------------
 
     def _begin(self, client: object, wait: _Wait, timeout_ms: int) -> Reply | Deferred:
-        if self._is_over(wait, self._certain()):
+        if self._is_over(wait, self._guaranteed()):
             return wait.make_reply(self._count(wait))
         self._waits[client] = wait
         if timeout_ms:
@@ -153,10 +150,10 @@ class ReplicaWaits(BusReceiver):
             self._ask(ASK_MIN_S)
         return wait.reply
 
-    def _is_over(self, wait: _Wait, certain: int) -> bool:
+    def _is_over(self, wait: _Wait, guaranteed: int) -> bool:
         if wait.count is None:
             return all(position >= wait.index for position in self._positions.values())
-        if wait.count <= certain:
+        if wait.count <= guaranteed:
             return True
         return wait.count <= len(self._positions) and self._have(wait) >= wait.count
 
@@ -165,13 +162,13 @@ class ReplicaWaits(BusReceiver):
 
     def _count(self, wait: _Wait) -> int:
         """Return how many other nodes have what a client waits for."""
-        return max(self._have(wait), self._certain())
+        return max(self._have(wait), self._guaranteed())
 
     def _ask(self, pause_s: float) -> None:
         self._question = None
         if self._waits:
             for peer in self._positions:
-                self._tell(peer, b"")
+                self._send_to(peer, b"")
             self._pause_s = pause_s
             self._question = self._loop.call_later(pause_s, self._ask, min(2 * pause_s, ASK_MAX_S))
 
@@ -182,7 +179,7 @@ class ReplicaWaits(BusReceiver):
         wait.reply.resolve(wait.make_reply(self._count(wait)) if error is None else error)
 
 
-def certain_copies(voters: Iterable[NodeId], node_id: NodeId) -> int:
+def guaranteed_replicas(voters: Iterable[NodeId], node_id: NodeId) -> int:
     """Return how many other nodes have each acknowledged write: a majority of the voters, with or without
     this node."""
     voters = list(voters)

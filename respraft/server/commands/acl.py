@@ -258,7 +258,7 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 def _change(server: ServerView, *commands: Args) -> Ask:
     """Return what changes the rules. The client gets the reply when all connected nodes use the new ones."""
-    return Ask(lambda replies: server.when_all_know(replies[-1]), writes=commands)
+    return Ask(lambda replies: server.replica_waits.wait_for_all(replies[-1]), writes=commands)
 
 
 def _line(user: User) -> bytes:
@@ -285,7 +285,7 @@ def _entry(entry: LogEntry, now_ms: float) -> dict[bytes, Any]:
 
 
 def _file(server: ServerView) -> Path:
-    path = server.node_config.client.acl_file
+    path = server.config.client.acl_file
     if not path:
         raise ReplyError("ERR", _NO_FILE)
     return Path(path)

@@ -12,9 +12,6 @@ from respraft.resp.replies import OK, Reply, SetReply, Verbatim
 from respraft.server.clients.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
 from respraft.server.commands.views import (
     NO_REPLY,
-    REPLY_OFF,
-    REPLY_ON,
-    REPLY_SKIP,
     ClientView,
     LocalReply,
     NoReply,
@@ -153,12 +150,12 @@ def reply(_server: ServerView, client: ClientView, args: Args) -> Reply | NoRepl
     """Turn replies on or off, or skip the reply to the next command."""
     mode = _one_of(args[2], b"on", b"off", b"skip")
     if mode == b"on":
-        client.reply_mode = REPLY_ON
+        client.reply_mode = "on"
         return OK
     if mode == b"off":
-        client.reply_mode = REPLY_OFF
-    elif client.reply_mode != REPLY_OFF:
-        client.reply_mode = REPLY_SKIP
+        client.reply_mode = "off"
+    elif client.reply_mode != "off":
+        client.reply_mode = "skip"
     return NO_REPLY
 
 
@@ -233,7 +230,7 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         by_id = len(args) > 3 and args[2].lower() == b"id"
         return Verbatim("txt", b"".join(_by_id(lines, args[3:]) if by_id else lines))
 
-    return server.ask_others(args, finish)
+    return server.fanout.ask(args, finish)
 
 
 @command("CLIENT|KILL", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
@@ -250,7 +247,7 @@ def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
     # Two clients on one machine can have the same address, if they are connected to different nodes.
     names_one = len(args) == 3 or b"id" in filters or b"addr" in filters
-    return finish([]) if killed and names_one else server.ask_others(args, finish)
+    return finish([]) if killed and names_one else server.fanout.ask(args, finish)
 
 
 @command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
@@ -258,10 +255,10 @@ def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Unblock a blocked client of any node."""
     if len(args) > 4:
         raise wrong_subcommand("CLIENT", args[1])
-    return 1 if _unblock(server, args) else server.ask_others(args, _sum)
+    return 1 if _unblock(server, args) else server.fanout.ask(args, _sum)
 
 
-def run_for_others(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:
+def run_for_peer(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:
     """Run the command of another node's client for the clients of this node. See `FanOut`."""
     name = args[1].lower() if len(args) > 2 else b"list"
     try:
@@ -283,6 +280,11 @@ def run_for_others(server: ServerView, args: Args, after: int) -> tuple[int | by
     return b"".join(lines), 0
 
 
+def unblock_client(server: ServerView, client: ClientView, error: ReplyError | None) -> bool:
+    """End a blocking command or WAIT with an error; None: as after a timeout. Return whether there is one."""
+    return server.blocked.unblock(client, error) or server.replica_waits.unblock(client, error)
+
+
 def _sum(parts: list[int | bytes]) -> int:
     return sum([part for part in parts if isinstance(part, int)])
 
@@ -293,12 +295,12 @@ def _unblock(server: ServerView, args: Args) -> int:
         raise ReplyError("ERR", "CLIENT UNBLOCK reason should be TIMEOUT or ERROR")
     id_ = parse_int64(args[2])
     error = ReplyError("UNBLOCKED", "client unblocked via CLIENT UNBLOCK") if reason == b"error" else None
-    return int(any(server.unblock(each, error) for each in server.clients() if each.id == id_))
+    return int(any(unblock_client(server, each, error) for each in server.clients if each.id == id_))
 
 
 def _listed(server: ServerView, args: Args) -> list[ClientView]:
     """Return the connections that CLIENT LIST must show, ordered by id."""
-    clients = server.clients()
+    clients = server.clients
     if len(args) == 2:
         return list(clients)
     option = args[2].lower()
@@ -373,14 +375,14 @@ def _by_address(address: bytes) -> Filter:
 def _kill_all(server: ServerView, client: ClientView | None, filters: dict[bytes, Filter]) -> int:
     """Close the connections that pass all filters; return how many. The caller gets its reply first."""
     killed = 0
-    for each in server.clients():
+    for each in server.clients:
         if not all(matches(each) for matches in filters.values()):
             continue
         killed += 1
         if each is client:
             client.close_after_reply()
         else:
-            server.kill(each)
+            each.abort()
     return killed
 
 
@@ -390,7 +392,7 @@ def _flags(server: ServerView, client: ClientView) -> str:
         "O": client in server.monitors,
         "P": server.subscriptions.has(client),
         "x": client.transaction is not None,
-        "b": server.is_blocked(client),
+        "b": client in server.blocked or client in server.replica_waits or client in server.pause,
         "t": tracking is not None,
         "R": tracking is not None and tracking.broken,
         "B": tracking is not None and tracking.broadcast,
@@ -559,7 +561,7 @@ def _parse(server: ServerView, args: Args) -> Tracking:
         at += 1
         if option == b"REDIRECT" and at < len(args):
             wanted.redirect = parse_int64(args[at])
-            if wanted.redirect not in [each.id for each in server.clients()]:
+            if wanted.redirect not in [each.id for each in server.clients]:
                 raise ReplyError("ERR", "The client ID you want redirect to does not exist")
             at += 1
         elif option == b"PREFIX" and at < len(args):

@@ -75,7 +75,7 @@ def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply
 @with_certain_leader
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return one range of all slots, with the leader as its master and the other nodes as replicas."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     nodes = [
         [host, int(port), node_name(status.cluster_id, member.id), []]
         for member in _leader_first(status)
@@ -89,14 +89,14 @@ def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @with_certain_leader
 def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return one shard of all slots, with the leader as its master and the other nodes as replicas."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return [{b"slots": [0, SLOTS - 1], b"nodes": [_node(status, member) for member in _leader_first(status)]}]
 
 
 @command("CLUSTER|NODES", arity=2, flags=STALE, differs=True)
 def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """List the members. The leader is the master of all slots, and the epoch is the Raft term."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return Verbatim("txt", b"".join([_line(status, member) for member in _leader_first(status)]))
 
 
@@ -104,7 +104,7 @@ def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE, differs=True)
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """List the other members, given the id of the leader."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     names = {node_name(status.cluster_id, member.id): member for member in status.members}
     if args[2] not in names:
         raise ReplyError("ERR", f"Unknown node {quoted(args[2])}")
@@ -116,7 +116,7 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("CLUSTER|INFO", arity=2, flags=STALE, differs=True)
 def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return `cluster_state:ok` while this node knows a leader. The epoch is the Raft term."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     usable = SLOTS if status.leader_addr else 0
     fields = {
         "cluster_state": "ok" if usable else "fail",
@@ -138,14 +138,14 @@ def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("CLUSTER|MYID", arity=2, flags=STALE, differs=True)
 def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return 40 hex digits that are derived from the cluster id and the node id."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return node_name(status.cluster_id, status.node_id)
 
 
 @command("CLUSTER|LINKS", arity=2, flags=STALE, differs=True)
 def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """List the connected members. Times and buffer sizes are 0."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return [
         {
             b"direction": b"to",

@@ -255,11 +255,11 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             rules = (b"resetpass", b">" + value) if value else (b"nopass",)
             writes += set_rules(server, DEFAULT, rules).writes
         elif name in SETTINGS:
-            config = SETTINGS[name].change(name, value, server.node_config)
+            config = SETTINGS[name].change(name, value, server.config)
             if (
                 name == KEY_EVENTS
                 and server.settings()
-                and at_level(server.raft_status().feature_level).replicates_notification_setting
+                and at_level(server.stats.raft_status().feature_level).replicates_notification_setting
             ):
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
         else:
@@ -272,7 +272,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
 
     def finish(replies: Sequence[Reply]) -> Reply | Deferred:
         refusal = next((reply for reply in replies if isinstance(reply, ReplyError)), None)
-        return refusal or server.when_all_know(_change_own(server, changes))
+        return refusal or server.replica_waits.wait_for_all(_change_own(server, changes))
 
     return Ask(finish, writes=writes)
 
@@ -295,7 +295,7 @@ def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("CONFIG|RESETSTAT", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
 def resetstat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Let the counters of INFO begin at 0 again."""
-    server.reset_counters()
+    server.stats.reset()
     return OK
 
 
@@ -306,7 +306,7 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 def _has_leader(server: ServerView) -> bool:
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return status.state is NodeState.UP and status.leader_id != NOBODY
 
 
@@ -330,7 +330,7 @@ def _matching(names: list[str], patterns: Args) -> dict[bytes, str]:
 
 def _present_config(server: ServerView) -> Config:
     """Return the node's configuration with the key events that the whole cluster publishes."""
-    config = server.node_config
+    config = server.config
     letters = present_setting(server.settings(), config.client)
     return replace(config, client=replace(config.client, notify_keyspace_events=letters))
 
@@ -361,7 +361,7 @@ def _checked(names: list[str], words: Args) -> list[str]:
 
 def _change_own(server: ServerView, changes: dict[str, bytes]) -> Reply:
     """Change the settings of this node. All values have been checked."""
-    config = server.node_config
+    config = server.config
     for name, value in changes.items():
         if name in SETTINGS and name != PASSWORD:
             config = SETTINGS[name].change(name, value, config)

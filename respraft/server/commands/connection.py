@@ -25,7 +25,7 @@ from respraft.resp.errors import (
 from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
 from respraft.server.commands.client import check_printable
 from respraft.server.commands.info import REDIS_VERSION
-from respraft.server.commands.views import REPLY_OFF, REPLY_ON, ClientView, ServerView
+from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
 from respraft.server.runtime.deferred import Deferred
 
@@ -135,15 +135,15 @@ def reset(server: ServerView, client: ClientView, _args: list[bytes]) -> Reply |
     client.database = 0
     client.name = b""
     client.transaction = None
-    server.unwatch(client)
+    server.watches.forget(client)
     server.monitors.remove(client)
     server.tracking.end(client)
-    server.history.forget(client)
+    server.change_feed.forget(client)
     client.stale_reads = False
     client.no_evict = False
     client.no_touch = False
-    if client.reply_mode == REPLY_OFF:  # REPLY_SKIP concerns the reply to RESET itself.
-        client.reply_mode = REPLY_ON
+    if client.reply_mode == "off":  # "skip" concerns the reply to RESET itself.
+        client.reply_mode = "on"
     if not server.subscriptions.forget(client):
         return _RESET
     reply = Deferred()
@@ -162,7 +162,7 @@ def _forget_subscriptions(server: ServerView, client: ClientView, reply: Deferre
 @command("TIME", arity=1, flags=LOADING | STALE | FAST)
 def time(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Return the time: seconds and microseconds."""
-    seconds, milliseconds = divmod(server.wall_ms(), 1000)
+    seconds, milliseconds = divmod(server.stats.wall_ms(), 1000)
     return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
 
 

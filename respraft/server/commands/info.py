@@ -54,7 +54,7 @@ def _section(title: str, fields: Fields) -> str:
 
 
 def _server(server: ServerView) -> Fields:
-    uptime_s = int(server.uptime_s)
+    uptime_s = int(server.stats.uptime_s())
     return {
         "redis_version": REDIS_VERSION,
         "redis_git_sha1": "00000000",
@@ -68,9 +68,9 @@ def _server(server: ServerView) -> Fields:
         "arch_bits": 8 * struct.calcsize("P"),
         "monotonic_clock": "POSIX clock_gettime",
         "process_id": os.getpid(),
-        "run_id": server.run_id,
-        "tcp_port": parse_address(server.node_config.client.listen)[1],
-        "server_time_usec": server.wall_ms() * 1000,
+        "run_id": server.stats.run_id,
+        "tcp_port": parse_address(server.config.client.listen)[1],
+        "server_time_usec": server.stats.wall_ms() * 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _DAY_SECONDS,
         "executable": sys.executable,
@@ -79,20 +79,20 @@ def _server(server: ServerView) -> Fields:
 
 
 def _clients(server: ServerView) -> Fields:
-    clients = list(server.clients())
+    clients = list(server.clients)
     return {
         "connected_clients": len(clients),
         "cluster_connections": 0,
-        "maxclients": server.node_config.client.max_clients,
+        "maxclients": server.config.client.max_clients,
         "client_recent_max_input_buffer": max((client.query_bytes for client in clients), default=0),
         "client_recent_max_output_buffer": max((client.output_bytes for client in clients), default=0),
-        "blocked_clients": server.blocked_clients,
+        "blocked_clients": len(server.blocked) + len(server.replica_waits) + len(server.pause),
         "tracking_clients": len(server.tracking),
     }
 
 
 def _memory(server: ServerView) -> Fields:
-    scripts = server.script_usage()
+    scripts = server.stats.script_usage()
     resident = resident_bytes()
     peak = peak_bytes()
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
@@ -106,7 +106,7 @@ def _memory(server: ServerView) -> Fields:
         "used_memory_peak_perc": f"{100 * resident / peak if peak else 100:.2f}%",
         # The data is on disk.
         "used_memory_overhead": resident,
-        "used_memory_startup": server.startup_bytes,
+        "used_memory_startup": server.stats.startup_bytes,
         "used_memory_dataset": 0,
         "used_memory_dataset_perc": "0.00%",
         "total_system_memory": total,
@@ -125,7 +125,7 @@ def _memory(server: ServerView) -> Fields:
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",
         "mem_fragmentation_ratio": "1.00",
-        "mem_clients_normal": sum(client.query_bytes + client.output_bytes for client in server.clients()),
+        "mem_clients_normal": sum(client.query_bytes + client.output_bytes for client in server.clients),
         **dict.fromkeys(_NO_MEMORY, 0),
     }
 
@@ -150,12 +150,12 @@ _NO_MEMORY: Final = (
 
 
 def _persistence(server: ServerView) -> Fields:
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return {
         "loading": int(status.state is NodeState.LOADING),
         "rdb_changes_since_last_save": 0,  # Backup scripts must not wait: every write is on disk.
-        "rdb_bgsave_in_progress": int(server.saves > 0),
-        "rdb_last_save_time": server.last_save_s,
+        "rdb_bgsave_in_progress": int(server.persistence.saves_in_progress > 0),
+        "rdb_last_save_time": server.persistence.last_save_s,
         "rdb_last_bgsave_status": "ok",
         "rdb_last_bgsave_time_sec": -1,
         "rdb_current_bgsave_time_sec": -1,
@@ -219,8 +219,8 @@ _NEVER_SEEN: Final = (
 
 
 def _stats(server: ServerView) -> Fields:
-    counters, subscriptions = server.counters(), server.subscriptions
-    counted, seconds = server.lately.counted, server.lately.seconds
+    counters, subscriptions = server.stats.counters(), server.subscriptions
+    counted, seconds = server.stats.rates.counted, server.stats.rates.seconds
     return {
         "total_connections_received": counters.connections,
         "total_commands_processed": counters.commands,
@@ -244,7 +244,7 @@ def _stats(server: ServerView) -> Fields:
         "pubsub_patterns": len(subscriptions.patterns.by_name),
         "pubsubshard_channels": len(subscriptions.shard_channels.by_name),
         **server.tracking.counts(),
-        "total_error_replies": server.errors.total,
+        "total_error_replies": server.stats.errors.total,
         **dict.fromkeys(_NEVER_SEEN, 0),
     }
 
@@ -255,9 +255,9 @@ def _replication(server: ServerView) -> Fields:
         "role": "master",
         "connected_slaves": 0,
         "master_failover_state": "no-failover",
-        "master_replid": server.run_id,
+        "master_replid": server.stats.run_id,
         "master_replid2": "0" * 40,
-        "master_repl_offset": server.raft_status().applied_index,
+        "master_repl_offset": server.stats.raft_status().applied_index,
         "second_repl_offset": -1,
         "repl_backlog_active": 0,
         "repl_backlog_size": 0,
@@ -286,7 +286,7 @@ def _cluster(_server: ServerView) -> Fields:
 def _keyspace(server: ServerView) -> Fields:
     return {
         f"db{number}": f"keys={size.keys},expires={size.expires},avg_ttl=0"
-        for number, size in sorted(server.database_sizes().items())
+        for number, size in sorted(server.stats.database_sizes().items())
     }
 
 
@@ -295,7 +295,7 @@ def _command_stats(server: ServerView) -> Fields:
         f"cmdstat_{name}": f"calls={usage.calls + usage.untimed},usec={int(usage.took_us)},usec_per_call="
         f"{usage.took_us / (usage.calls or 1):.2f},"
         f"rejected_calls={usage.rejected},failed_calls={usage.failed}"
-        for name, usage in server.usage().items()
+        for name, usage in server.stats.meter.usage().items()
     }
 
 
@@ -304,18 +304,18 @@ def _latency_stats(server: ServerView) -> Fields:
         f"latency_percentiles_usec_{name}": ",".join(
             [f"p{percent}={usage.percentile_us(percent)}" for percent in (50, 99, 99.9)]
         )
-        for name, usage in server.usage().items()
+        for name, usage in server.stats.meter.usage().items()
         if usage.calls
     }
 
 
 def _error_stats(server: ServerView) -> Fields:
-    return {f"errorstat_{code}": f"count={count}" for code, count in server.errors.by_code().items()}
+    return {f"errorstat_{code}": f"count={count}" for code, count in server.stats.errors.by_code().items()}
 
 
 def _raft(server: ServerView) -> Fields:
     """Return the fields of RedisRaft, because existing dashboards use them."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     voters = [member.id for member in status.members if member.voter]
     fields: dict[str, str | int] = {
         "version": version.VERSION,
@@ -350,7 +350,7 @@ def _raft(server: ServerView) -> Fields:
         "fsync_recent_microseconds": status.fsync_recent_us,
         "snapshot_last_idx": status.snapshot_index,
         "snapshot_last_term": status.snapshot_term,
-        "snapshot_size": sum(each.size_bytes for each in server.snapshots()),
+        "snapshot_size": sum(each.size_bytes for each in server.stats.snapshots()),
         "snapshots_created": status.snapshots_created,
         "snapshots_received": status.snapshots_received,
         "proxy_reqs": status.proxy_reqs,

@@ -31,7 +31,7 @@ _HELP: Final = (
 @command("MEMORY|DOCTOR", arity=2)
 def doctor(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Say what takes memory, and which setting limits it."""
-    most = server.node_config.client.output_buffer_bytes_max
+    most = server.config.client.output_buffer_bytes_max
     held = _held_bytes(server)
     advice = (
         "Some clients read their replies too slowly. CLIENT LIST shows them: omem is large."
@@ -66,7 +66,7 @@ def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return {
         b"peak.allocated": peak,
         b"total.allocated": resident,
-        b"startup.allocated": server.startup_bytes,
+        b"startup.allocated": server.stats.startup_bytes,
         b"replication.backlog": 0,
         b"clients.slaves": 0,
         b"clients.normal": _held_bytes(server),
@@ -75,7 +75,7 @@ def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
         b"lua.caches": 0,
         b"functions.caches": 0,
         b"overhead.total": resident,
-        b"keys.count": sum(size.keys for size in server.database_sizes().values()),
+        b"keys.count": sum(size.keys for size in server.stats.database_sizes().values()),
         b"keys.bytes-per-key": 0,
         b"dataset.bytes": 0,
         b"dataset.percentage": 0.0,
@@ -92,4 +92,4 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 def _held_bytes(server: ServerView) -> int:
-    return sum(client.query_bytes + client.output_bytes for client in server.clients())
+    return sum(client.query_bytes + client.output_bytes for client in server.clients)

@@ -26,6 +26,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
 from respraft.server.clients.multi import WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
+from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
@@ -54,7 +55,7 @@ def discard(server: ServerView, client: ClientView, _args: Args) -> Reply:
     if client.transaction is None:
         raise ReplyError("ERR", "DISCARD without MULTI")
     client.transaction = None
-    server.unwatch(client)
+    server.watches.forget(client)
     return OK
 
 
@@ -63,7 +64,7 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Run the commands of the transaction as one step. Return nil if a watched key has changed."""
     transaction, client.transaction = client.transaction, None
     if len(args) > 1:
-        server.unwatch(client)
+        server.watches.forget(client)
         reason = wrong_arity("exec").text
         raise ReplyError("EXECABORT", f"Transaction discarded because of: {reason}")
     if transaction is None:
@@ -72,13 +73,13 @@ def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     if 0 not in client.watch.revisions.values():
         return run(OK)
     # Only effects show that an absent key came and went. This node may be behind, so it catches up first.
-    return _after(Ask(lambda _replies: server.settle_watch(client)), run)
+    return _after(Ask(lambda _replies: server.watches.settle(client)), run)
 
 
 def _run(server: ServerView, client: ClientView, transaction: Transaction, caught_up: Reply) -> LocalReply:
     """Submit a transaction, unless `caught_up` is an error."""
     watch = client.watch
-    server.unwatch(client)
+    server.watches.forget(client)
     if isinstance(caught_up, ReplyError):
         return caught_up
     if transaction.failed:
@@ -115,13 +116,20 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     if sum([len(key) for _, key in client.watch.revisions]) + sum(map(len, args[1:])) > WATCHED_BYTES_MAX:
         text = f"the names of the watched keys are too long: at most {WATCHED_BYTES_MAX} bytes"
         raise ReplyError("ERR", f"{text}. Send UNWATCH, or EXEC")
-    return server.watch(client, args[1:])
+
+    def note(revisions: Sequence[Reply]) -> Reply:
+        for key, revision in zip(args[1:], revisions, strict=True):
+            assert isinstance(revision, int), "RAFT.REVISION cannot fail"
+            server.watches.add(client, key, revision)
+        return OK
+
+    return Ask(note, reads=[[b"RAFT.REVISION", key] for key in args[1:]])
 
 
 @command("UNWATCH", arity=1, flags=_FLAGS)
 def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Forget the watched keys."""
-    server.unwatch(client)
+    server.watches.forget(client)
     return OK
 
 
@@ -155,7 +163,7 @@ class _LocalCommands:
     def run(self) -> LocalReply:
         """Return all replies, or what the next command waits for."""
         server = self._server
-        clock_s = server.slow_log.meter.clock_s
+        clock_s = server.stats.meter.clock_s
         start_s = clock_s()
         while self._left:
             position, args = self._left.popleft()
@@ -197,9 +205,9 @@ def _run_local(server: ServerView, client: ClientView, args: Args) -> LocalReply
         return ReplyError("ERR", "MONITOR isn't allowed for DENY BLOCKING client")
     if definition.name == b"CLIENT|REPLY" and args[2].lower() != b"on":
         return ReplyError("ERR", "a transaction cannot turn replies off. Send CLIENT REPLY before MULTI")
-    reply = server.execute_local(client, args, definition)
+    reply = execute(server, client, args, definition)
     if isinstance(reply, Deferred):
-        server.unblock(client, None)  # WAIT does not wait inside of a transaction.
+        server.replica_waits.unblock(client, None)  # WAIT does not wait inside of a transaction.
         return reply.reply if reply.resolved else reply
     return reply
 

@@ -26,7 +26,7 @@ from respraft.server.runtime.deferred import Deferred
 @command("SAVE", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING | NO_MULTI, differs=True)
 def save(server: ServerView, _client: ClientView, _args: Args) -> Deferred:
     """Flush this node's state to disk and compact its log. For an RDB file, use `respraft export`."""
-    return server.snapshot_now()
+    return server.persistence.save()
 
 
 @command("BGSAVE", arity=-1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
@@ -34,21 +34,21 @@ def bgsave(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Start SAVE, and reply at once."""
     if len(args) > 1 and (len(args) > 2 or args[1].lower() != b"schedule"):
         raise syntax_error()
-    server.snapshot_now()
+    server.persistence.save()
     return SimpleString("Background saving started")
 
 
 @command("BGREWRITEAOF", arity=1, flags=ADMIN | NO_SCRIPT | NO_ASYNC_LOADING, differs=True)
 def bgrewriteaof(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Start SAVE, and reply at once. The Raft log takes the place of the append-only file."""
-    server.snapshot_now()
+    server.persistence.save()
     return SimpleString("Background append only file rewriting started")
 
 
 @command("LASTSAVE", arity=1, flags=LOADING | STALE | FAST, differs=True)
 def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return when this node last flushed its state to disk, or started."""
-    return server.last_save_s
+    return server.persistence.last_save_s
 
 
 @command(
@@ -63,6 +63,7 @@ def shutdown(server: ServerView, _client: ClientView, args: Args) -> Reply | NoR
         if len(options) > 1:
             raise syntax_error()
         raise ReplyError("ERR", "No shutdown in progress.")
-    if not server.shut_down():
+    if server.stop is None:
         raise ReplyError("ERR", "this node is a part of another program. Stop that program instead")
+    server.stop()
     return NO_REPLY

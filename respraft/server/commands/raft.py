@@ -147,7 +147,7 @@ def node(server: ServerView, client: ClientView, args: list[bytes]) -> Reply | D
     if word == "ADD":
         return _add(server, name, rest)
     if word == "LIST" and not rest:
-        return [_member_row(server, member) for member in server.raft_status().members]
+        return [_member_row(server, member) for member in server.stats.raft_status().members]
     if word == "MOVE" and len(rest) in (2, 3):
         peer, moved_client = _address(rest[1]), _address(rest[2]) if len(rest) > 2 else ""
         return server.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
@@ -171,7 +171,7 @@ def server_list(server: ServerView, _client: ClientView, args: list[bytes]) -> R
     word, rest = _subcommand(name, words)
     if word != "LIST" or rest:
         raise _unknown(name, word)
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return [
         {
             b"id": member.id,
@@ -197,7 +197,7 @@ def _add(server: ServerView, name: str, rest: list[bytes]) -> Deferred:
         node_id, _address(rest[1]), _address(rest[2]), _incarnation(options[b"INCARNATION"][0]), voter
     )
     replaces = node_id_of(options[b"REPLACES"][0]) if b"REPLACES" in options else NOBODY
-    cluster_id = server.raft_status().cluster_id.encode()
+    cluster_id = server.stats.raft_status().cluster_id.encode()
 
     def added(done: ChangeDone) -> Reply:
         return [done.node_id, cluster_id]
@@ -210,7 +210,7 @@ def _member_row(server: ServerView, member: MemberStatus) -> dict[bytes, Any]:
         b"id": member.id,
         b"peer": member.peer.encode(),
         b"client": member.client.encode(),
-        b"role": _role(member, server.raft_status().leader_id),
+        b"role": _role(member, server.stats.raft_status().leader_id),
         b"becoming": member.becoming.encode() or None,
         b"match_index": member.match_index,
         b"connected": member.connected,
@@ -309,7 +309,7 @@ _HELP: Final = (
 @raft_command("LEADER", complexity="O(1)")
 def leader(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Get the client address of the leader, or nil if no leader is known."""
-    return _address_reply(server.raft_status().leader_addr)
+    return _address_reply(server.stats.raft_status().leader_addr)
 
 
 @raft_command("STATUS", complexity="O(N) where N is the number of members")
@@ -318,7 +318,7 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 
     The reply is a map. In RESP2 the map and each member in it are flat lists of names and values.
     """
-    node = server.raft_status()
+    node = server.stats.raft_status()
     return {
         b"node_id": node.node_id,
         b"replaces": _node(node.replaces),
@@ -352,7 +352,7 @@ def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) 
     name, arguments = split_words(args)
     if len(arguments) > 1:
         raise wrong_arity(name)
-    return server.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
+    return server.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
 
 
 @raft_command(
@@ -374,9 +374,9 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
         raise wrong_arity(name)
     match arguments[0].upper():
         case b"NOW":
-            return server.snapshot_now()
+            return server.persistence.save()
         case b"LIST":
-            return [_snapshot(each) for each in server.snapshots()]
+            return [_snapshot(each) for each in server.stats.snapshots()]
         case _:
             raise syntax_error()
 

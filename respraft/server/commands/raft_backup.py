@@ -45,20 +45,20 @@ def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalRe
     name, words = split_words(args)
     if not words:
         raise wrong_arity(name)
-    downloads = server.downloads
+    backups = server.backups
     match [words[0].upper(), *words[1:]]:
         case [b"BEGIN"]:
             # Any read is a barrier.
-            return Ask(lambda _replies: downloads.begin(client), reads=[[b"DBSIZE"]])
+            return Ask(lambda _replies: backups.begin(client), reads=[[b"DBSIZE"]])
         case [b"BEGIN", option] if option.upper() == b"STALE":
-            return downloads.begin(client)
+            return backups.begin(client)
         case [b"FILES"]:
-            return downloads.files(client)
+            return backups.files(client)
         case [b"READ", file, offset, size]:
-            return downloads.read(
+            return backups.read(
                 client, file.decode("utf-8", "replace"), parse_int64(offset), parse_int64(size)
             )
         case [b"END"]:
-            downloads.end(client)
+            backups.end(client)
             return OK
     raise syntax_error()

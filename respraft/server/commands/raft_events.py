@@ -29,7 +29,7 @@ def events(server: ServerView, _client: ClientView, args: Args) -> Reply:
         raise syntax_error()
     if numbers and not (numbers[0].isdigit() and 0 < int(numbers[0][:9]) <= EVENTS_MAX):
         raise ReplyError("ERR", f"count must be a number from 1 to {EVENTS_MAX}")
-    chosen = server.events.last(int(numbers[0]) if numbers else EVENTS_MAX)
+    chosen = server.stats.events.last(int(numbers[0]) if numbers else EVENTS_MAX)
     if as_json:
         return msgspec.json.encode(chosen)
     return Verbatim("txt", "\n".join(map(str, chosen)).encode())

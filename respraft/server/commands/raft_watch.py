@@ -25,12 +25,12 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     after = parse_from(args[3], 0, "revision must be a number from 0 on") if len(args) == 4 else None
 
     def begin() -> Reply:
-        known = server.history.watch(client, args[1], after)
+        known = server.change_feed.watch(client, args[1], after)
         return Push([b"raft.watch", args[1], known])
 
     if server.settings()[SETTING]:
         # A client may come from a node that is ahead of this one. It must not get again what it knows.
-        ahead = after is not None and after > server.history.newest
+        ahead = after is not None and after > server.change_feed.newest
         return Ask(lambda _replies: begin()) if ahead else begin()
     # Nobody has watched before. All nodes begin to remember changes.
     return Ask(
@@ -42,5 +42,5 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 @own_command("RAFT.UNWATCH", complexity="O(1)", arity=1, flags=_FLAGS)
 def unwatch(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """End RAFT.WATCH on this connection."""
-    server.history.forget(client)
+    server.change_feed.forget(client)
     return OK

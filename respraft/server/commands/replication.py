@@ -28,7 +28,7 @@ _REPLICAOF_FLAGS = ADMIN | NO_SCRIPT | STALE | NO_ASYNC_LOADING
 @command("ROLE", arity=1, flags=NO_SCRIPT | LOADING | STALE | FAST, differs=True)
 def role(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return `master` on every node, with the applied index and no replicas."""
-    return [b"master", server.raft_status().applied_index, []]
+    return [b"master", server.stats.raft_status().applied_index, []]
 
 
 @command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
@@ -46,7 +46,7 @@ def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 def wait(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
     """Wait until other nodes have this client's writes, and return how many do. A quorum always has them."""
     count = parse_int64(args[1])
-    return server.wait_for_copies(client, count, parse_timeout(args[2]), lambda copies: copies)
+    return server.replica_waits.wait(client, count, parse_timeout(args[2]), lambda replicas: replicas)
 
 
 @command("WAITAOF", arity=4, flags=BLOCKING, differs=True)
@@ -57,4 +57,4 @@ def waitaof(server: ServerView, client: ClientView, args: Args) -> Reply | Defer
         count = parse_int64_within(args[2], 0, INT64_MAX)
     except ReplyError:
         raise ReplyError("ERR", "value is out of range, must be positive") from None
-    return server.wait_for_copies(client, count, parse_timeout(args[3]), lambda copies: [1, copies])
+    return server.replica_waits.wait(client, count, parse_timeout(args[3]), lambda replicas: [1, replicas])

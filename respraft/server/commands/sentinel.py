@@ -55,7 +55,7 @@ def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
 @with_certain_leader
 def masters(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the leader, under each of its names."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return [_master(status, name) for name in names_of(status)] if _leader(status) else []
 
 
@@ -70,7 +70,7 @@ def master(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @with_certain_leader
 def get_master_addr_by_name(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return host and port of the leader; nil for an unknown name."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     leader = _leader(status)
     return list(host_and_port(leader.client)) if leader and args[2] in names_of(status) else NULL_ARRAY
 
@@ -123,7 +123,7 @@ def ckquorum(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @_sentinel("MYID", 2)
 def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return a name of this node."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     return node_name(status.cluster_id, status.node_id)
 
 
@@ -150,7 +150,7 @@ def _no_master() -> ReplyError:
 
 def _named(server: ServerView, name: bytes) -> NodeStatus:
     """Return the status if the master has that name."""
-    status = server.raft_status()
+    status = server.stats.raft_status()
     if name not in names_of(status):
         raise _no_master()
     return status

@@ -49,7 +49,7 @@ def slowlog_get(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return the slow commands of this node, including writes from clients of other nodes."""
     if len(args) > 3:
         raise wrong_subcommand("SLOWLOG", args[1])
-    entries = list(server.slow_log.commands)
+    entries = list(server.stats.slow_log.commands)
     count = 10
     if len(args) == 3:
         try:
@@ -65,13 +65,13 @@ def slowlog_get(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("SLOWLOG|LEN", arity=2, flags=_FLAGS)
 def slowlog_len(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return how many slow commands are kept."""
-    return len(server.slow_log.commands)
+    return len(server.stats.slow_log.commands)
 
 
 @command("SLOWLOG|RESET", arity=2, flags=_FLAGS)
 def slowlog_reset(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Forget the slow commands."""
-    server.slow_log.commands.clear()
+    server.stats.slow_log.commands.clear()
     return OK
 
 
@@ -86,20 +86,20 @@ def latest(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the latest latency spike of this node. The only event is `command`."""
     return [
         [event.encode(), *samples[-1], max(took_ms for _, took_ms in samples)]
-        for event, samples in server.slow_log.events.items()
+        for event, samples in server.stats.slow_log.events.items()
     ]
 
 
 @command("LATENCY|HISTORY", arity=3, flags=_FLAGS | NO_SCRIPT)
 def history(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return all spikes of one kind."""
-    return [list(sample) for sample in server.slow_log.events.get(args[2].decode("latin-1"), ())]
+    return [list(sample) for sample in server.stats.slow_log.events.get(args[2].decode("latin-1"), ())]
 
 
 @command("LATENCY|GRAPH", arity=3, flags=_FLAGS | NO_SCRIPT)
 def graph(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Draw the spikes of one kind."""
-    samples = server.slow_log.events.get(args[2].decode("latin-1"))
+    samples = server.stats.slow_log.events.get(args[2].decode("latin-1"))
     if not samples:
         raise ReplyError("ERR", f"No samples available for event '{quoted(args[2])}'")
     most = max(took_ms for _, took_ms in samples)
@@ -112,16 +112,16 @@ def graph(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("LATENCY|DOCTOR", arity=2, flags=_FLAGS | NO_SCRIPT)
 def doctor(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Say in words what was slow."""
-    threshold_ms = server.node_config.client.latency_threshold_ms
+    threshold_ms = server.config.client.latency_threshold_ms
     if not threshold_ms:
         text = (
             "Latency monitoring is off. CONFIG SET latency-monitor-threshold <milliseconds> begins it. The "
             "metrics of the HTTP port always show how long writes, reads and the disk take.\n"
         )
-    elif not server.slow_log.events:
+    elif not server.stats.slow_log.events:
         text = f"No command has kept this node busy for {threshold_ms} ms or longer.\n"
     else:
-        spikes = server.slow_log.events["command"]
+        spikes = server.stats.slow_log.events["command"]
         worst = max(took_ms for _, took_ms in spikes)
         text = (
             f"{len(spikes)} commands have kept this node busy for {threshold_ms} ms or longer, the worst one "
@@ -134,7 +134,7 @@ def doctor(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("LATENCY|RESET", arity=-2, flags=_FLAGS | NO_SCRIPT)
 def reset(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Forget the spikes of some kinds, or all."""
-    events = server.slow_log.events
+    events = server.stats.slow_log.events
     chosen = [name.decode("latin-1").lower() for name in args[2:]] or list(events)
     return len([event for event in chosen if events.pop(event, None)])
 
@@ -145,7 +145,7 @@ def histogram(server: ServerView, _client: ClientView, args: Args) -> Reply:
     chosen = {name.decode("latin-1").lower() for name in args[2:]}
     return {
         name.encode(): _histogram(usage)
-        for name, usage in server.usage().items()
+        for name, usage in server.stats.meter.usage().items()
         if usage.calls and (not chosen or name in chosen or name.partition("|")[0] in chosen)
     }
 

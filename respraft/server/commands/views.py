@@ -1,41 +1,39 @@
-"""What local commands see: the connection that sent the command, and the node.
+"""What local commands see, and what they return.
 
-The functions of this package use `ClientView` and `ServerView` only, so tests need no socket. `server/`
-implements both.
+They use the connection through `ClientView` and the parts of the server through `ServerView`. Both are
+implemented by packages above this one.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Literal, Protocol, TypeAlias
 
 from respraft.config import Config
 from respraft.engine.acl import User
-from respraft.engine.command_stats import Usage
-from respraft.engine.definition import Args, Definition
-from respraft.engine.scripting import ScriptUsage
+from respraft.engine.definition import Args
 from respraft.engine.table import CommandTable
-from respraft.raft.message import NodeId
-from respraft.replica.conf_change import Action
-from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.clients.auth import Accounts
+from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import Tracking, TrackingTable
+from respraft.server.clients.watch import WatchedKeys
+from respraft.server.cluster.backup_source import BackupSource
+from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.members import Cluster
+from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
+from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork
-from respraft.server.stats.errorstats import ErrorCounts
-from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.rates import Rates
-from respraft.server.stats.slowlog import SlowLog
-from respraft.server.stats.status import Counters, DatabaseSize, NodeStatus, SnapshotStatus
+from respraft.server.stats.stats import Stats
 
-REPLY_ON: Final = "on"
-REPLY_OFF: Final = "off"
-REPLY_SKIP: Final = "skip"
+ReplyMode: TypeAlias = Literal["on", "off", "skip"]
+"""Of CLIENT REPLY. "off" drops all replies. "skip" drops the next one, and then becomes "on"."""
 
 
 class NoReply:
@@ -87,7 +85,7 @@ LocalReply: TypeAlias = Reply | NoReply | Deferred | Ask
 
 
 class ClientView(Protocol):
-    """One connection. Commands set the attributes, and read the properties."""
+    """The connection that has sent the command."""
 
     name: bytes
     """From CLIENT SETNAME: printable, without spaces. Empty if the connection has no name."""
@@ -108,48 +106,21 @@ class ClientView(Protocol):
     tracking: Tracking | None
     """Set by CLIENT TRACKING."""
     watch: Watch
-    reply_mode: str
-    """REPLY_OFF drops all replies. REPLY_SKIP drops the next command's, and then becomes REPLY_ON."""
+    reply_mode: ReplyMode
 
-    @property
-    def id(self) -> int:
-        """A number that no other connection of this process has had, and no connection to another node."""
-        ...
-
-    @property
-    def address(self) -> str:
-        """host:port of the client."""
-        ...
-
-    @property
-    def local_address(self) -> str:
-        """host:port of this node's end of the connection."""
-        ...
-
-    @property
-    def created_ms(self) -> float:
-        """Time of the connection, on the clock of `ServerView.now_ms`."""
-        ...
-
-    @property
-    def last_active_ms(self) -> float:
-        """Time when the last bytes were received, on the clock of `ServerView.now_ms`."""
-        ...
-
-    @property
-    def last_command(self) -> bytes:
-        """First word of the last command, as the client sent it; empty if there was no command."""
-        ...
-
-    @property
-    def last_local(self) -> bytes:
-        """Full name of the last local command, upper-case: CLIENT|LIST."""
-        ...
-
-    @property
-    def commands_total(self) -> int:
-        """How many commands it has sent."""
-        ...
+    # Commands only read these:
+    id: int
+    """No other connection of this process has had it, and no connection to another node."""
+    address: str
+    local_address: str
+    created_ms: float
+    """On the clock of `ServerView.now_ms`, like `last_active_ms`."""
+    last_active_ms: float
+    last_command: bytes
+    """Name of the last command, as the client sent it."""
+    last_local: bytes
+    """Full name of the last local command, upper-case: CLIENT|LIST."""
+    commands_total: int
 
     @property
     def query_bytes(self) -> int:
@@ -191,285 +162,45 @@ class ClientView(Protocol):
         ...
 
 
-class ClusterView(Protocol):
-    """Creates a cluster and changes its members. A refusal is a ReplyError, which is raised or becomes the
-    reply."""
-
-    def found(self, cluster_id: str) -> Reply:
-        """Create a cluster that has only this node. If `cluster_id` is empty, use `cluster.id`, or a random
-        id."""
-        ...
-
-    def join(self, addresses: list[str], node_id: NodeId, *, voter: bool) -> Deferred:
-        """Join the cluster of the members with these client addresses. NOBODY: the cluster chooses the id."""
-        ...
-
-    def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
-        """Ask the node with this client address to join this cluster."""
-        ...
-
-    def change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
-        """Ask the leader to do an action. `then` makes the reply when it is done."""
-        ...
-
-
-class PauseView(Protocol):
-    """CLIENT PAUSE (`server/clients/pause.py`)."""
-
-    def begin(self, seconds: float, *, everything: bool) -> None:
-        """Let commands that write, or all commands, wait."""
-        ...
-
-    def end(self) -> None:
-        """Run the commands that wait."""
-        ...
-
-
-class DownloadsView(Protocol):
-    """Snapshots that clients download (`server/cluster/backup_source.py`)."""
-
-    def begin(self, client: object) -> Reply:
-        """Begin to take a snapshot for a client."""
-        ...
-
-    def files(self, client: object) -> Deferred:
-        """Return the files of the snapshot."""
-        ...
-
-    def read(self, client: object, name: str, offset: int, size: int) -> Deferred:
-        """Return a part of a file."""
-        ...
-
-    def end(self, client: object) -> None:
-        """Remove the snapshot."""
-        ...
-
-
 class ServerView(Protocol):
-    """The node that runs the command."""
+    """The parts of the server (`server/server.py`)."""
+
+    config: Config
+    table: CommandTable
+    stop: Callable[[], None] | None
+    """Begins to stop the process. None: the process belongs to another program."""
+
+    effects: EffectQueue
+    long_work: LongWork
+    persistence: Persistence
+    stats: Stats
+    monitors: Monitors
+    subscriptions: Subscriptions
+    change_feed: ChangeFeed
+    accounts: Accounts
+    blocked: BlockedClients
+    pause: Pause
+    tracking: TrackingTable
+    watches: WatchedKeys
+    backups: BackupSource
+    cluster: Cluster
+    fanout: FanOut
+    replica_waits: ReplicaWaits
 
     @property
-    def table(self) -> CommandTable:
-        """The commands that it understands."""
+    def clients(self) -> Iterable[ClientView]:
+        """All connections, by id. The caller may close some while it iterates."""
         ...
 
     @property
     def now_ms(self) -> float:
-        """A clock that never goes back, for durations."""
-        ...
-
-    @property
-    def cluster(self) -> ClusterView:
-        """Commands that change the members."""
-        ...
-
-    @property
-    def node_config(self) -> Config:
-        """The present configuration."""
-        ...
-
-    @property
-    def blocked_clients(self) -> int:
-        """How many clients wait for a key, for other nodes, or for the end of a pause."""
-        ...
-
-    def is_blocked(self, client: ClientView) -> bool:
-        """Whether a client is one of them."""
-        ...
-
-    def unblock(self, client: ClientView, error: ReplyError | None) -> bool:
-        """End the wait of a client for a key or for other nodes. Return whether it waits.
-
-        It gets the error. None: as if its time were over.
-        """
-        ...
-
-    @property
-    def pause(self) -> PauseView:
-        """CLIENT PAUSE."""
-        ...
-
-    @property
-    def accounts(self) -> Accounts:
-        """The users, and ACL LOG."""
-        ...
-
-    @property
-    def errors(self) -> ErrorCounts:
-        """The error replies since the last CONFIG RESETSTAT."""
-        ...
-
-    @property
-    def slow_log(self) -> SlowLog:
-        """What was slow on this node."""
-        ...
-
-    def usage(self) -> Mapping[str, Usage]:
-        """How this node has used the commands of the keyspace."""
-        ...
-
-    @property
-    def monitors(self) -> Monitors:
-        """The clients that see all commands."""
-        ...
-
-    @property
-    def long_work(self) -> LongWork:
-        """Does work that is too long for one turn."""
-        ...
-
-    @property
-    def subscriptions(self) -> Subscriptions:
-        """The subscriptions of this node's clients."""
-        ...
-
-    @property
-    def history(self) -> ChangeFeed:
-        """The last changes of keys, for RAFT.WATCH."""
-        ...
-
-    @property
-    def events(self) -> EventLog:
-        """The last events that this node has logged."""
-        ...
-
-    @property
-    def downloads(self) -> DownloadsView:
-        """The snapshots that clients download."""
-        ...
-
-    @property
-    def tracking(self) -> TrackingTable:
-        """The keys that clients of this node have read."""
-        ...
-
-    @property
-    def run_id(self) -> str:
-        """Forty random hex digits, different after each start."""
-        ...
-
-    @property
-    def uptime_s(self) -> float:
-        """Seconds since the start."""
-        ...
-
-    @property
-    def startup_bytes(self) -> int:
-        """Memory of the process before it served clients."""
-        ...
-
-    def wall_ms(self) -> int:
-        """Unix time by the node's clock, or the log's time if that is later."""
-        ...
-
-    def execute_local(
-        self, client: ClientView, args: Args, definition: Definition | None = None
-    ) -> LocalReply:
-        """Run a local command, or one that may have to wait for a key."""
-        ...
-
-    def watch(self, client: ClientView, keys: Sequence[bytes]) -> Ask:
-        """Watch keys for a client. Returns what WATCH returns."""
-        ...
-
-    def wait_for_copies(
-        self, client: ClientView, count: int, timeout_ms: int, make_reply: Callable[[int], Reply]
-    ) -> Reply | Deferred:
-        """Wait until so many other nodes have all writes that this node has applied
-        (`server/cluster/wait_replicas.py`)."""
-        ...
-
-    def ask_others(self, args: Args, make_reply: Callable[[list[int | bytes]], Reply]) -> Reply | Deferred:
-        """Let the other nodes run CLIENT LIST, KILL or UNBLOCK (`server/cluster/fanout.py`).
-
-        `make_reply` gets what they reply.
-        """
-        ...
-
-    def when_all_know(self, reply: Reply) -> Reply | Deferred:
-        """Return a reply when all connected nodes have applied what this node has applied."""
-        ...
-
-    @property
-    def effects(self) -> EffectQueue:
-        """Delivers the effects of commands."""
-        ...
-
-    def settle_watch(self, client: ClientView) -> Deferred:
-        """Return a reply that comes when `client.watch` shows all entries that this node has applied."""
-        ...
-
-    def unwatch(self, client: ClientView) -> None:
-        """Forget the keys that a client watches."""
-        ...
-
-    def clients(self) -> Iterable[ClientView]:
-        """All connections, ordered by id. The caller may close some while it iterates."""
-        ...
-
-    def kill(self, client: ClientView) -> None:
-        """Close a connection at once. Never the connection whose command is running."""
-        ...
-
-    def raft_status(self) -> NodeStatus:
-        """The state of this node and of the cluster."""
-        ...
-
-    def snapshot_now(self) -> Deferred:
-        """Write the state to disk and remove old log entries. The reply is OK when that is done."""
-        ...
-
-    def snapshots(self) -> Iterable[SnapshotStatus]:
-        """The states on this node's disk."""
-        ...
-
-    @property
-    def saves(self) -> int:
-        """How many calls of `snapshot_now` are not done yet."""
-        ...
-
-    @property
-    def last_save_s(self) -> int:
-        """When the state was last written to disk, or the process began, in Unix seconds."""
-        ...
-
-    def shut_down(self) -> bool:
-        """Begin to stop the process. Return False if it belongs to another program."""
-        ...
-
-    def transfer_leadership(self, to: NodeId) -> Reply | Deferred:
-        """Transfer leadership to a node, or to the best voter (NOBODY); return the reply for the client.
-
-        Raises:
-            ReplyError: The transfer cannot begin. Nothing has changed.
-        """
-        ...
-
-    def database_sizes(self) -> Mapping[int, DatabaseSize]:
-        """The databases that are not empty."""
-        ...
-
-    def script_usage(self) -> ScriptUsage:
-        """How many scripts and functions there are, and what they need."""
-        ...
-
-    def counters(self) -> Counters:
-        """The totals since the start of the process."""
-        ...
-
-    @property
-    def lately(self) -> Rates:
-        """What was counted in the last second."""
-        ...
-
-    def reset_counters(self) -> None:
-        """Let the counters begin at 0 again."""
+        """A monotonic clock."""
         ...
 
     def settings(self) -> Mapping[str, int]:
-        """The replicated settings, as this node knows them. Empty if the node has no keyspace."""
+        """Return the replicated settings, as this node knows them. Empty without a keyspace."""
         ...
 
     def reconfigure(self, config: Config) -> None:
-        """Use another configuration from now on. It differs in keys that CONFIG SET may change."""
+        """Use a configuration that CONFIG SET has changed."""
         ...

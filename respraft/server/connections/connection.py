@@ -29,13 +29,17 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
-from respraft.server.clients.auth import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX, still_allowed
+from respraft.server.clients.auth import still_allowed
+from respraft.server.clients.gate import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking
 from respraft.server.commands import pubsub
+from respraft.server.commands.client import unblock_client
+from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import Ask, LocalReply, NoReply
+from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue, encode_with
-from respraft.server.connections.socket import ClientSocket, Owner
+from respraft.server.connections.socket import ClientSocket
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
@@ -54,26 +58,26 @@ _GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send 
 class ClientConnection(ClientSocket):
     """One client. LOCAL commands see it as a `ClientView` (`server/commands/views.py`)."""
 
-    def __init__(self, owner: Owner, client_id: int, limits: RequestLimits) -> None:
+    def __init__(self, server: Owner, registry: Registry, client_id: int, limits: RequestLimits) -> None:
         """Wait for the transport.
 
         Args:
-            owner: The server.
+            server: Its parts, and the way to the replica.
+            registry: All connections.
             client_id: A number that no other client of this process has had.
             limits: Limits for requests.
         """
         parser = RequestParser(limits)
-        most = owner.client_config.group_commands_max
-        self._slow_log = owner.slow_log
-        queue = RequestQueue(owner.table, parser, most, owner.slow_log.meter, owner.may_only_read)
-        super().__init__(owner, parser, queue)
+        most = server.config.client.group_commands_max
+        queue = RequestQueue(server.table, parser, most, server.stats.meter, server.may_only_read)
+        super().__init__(server, registry, parser, queue)
         self.id = client_id
         self.name = b""
         self.database = 0
         self.lib_name = b""
         self.lib_version = b""
-        self.created_ms = owner.now_ms
-        self.last_active_ms = owner.now_ms
+        self.created_ms = server.now_ms
+        self.last_active_ms = server.now_ms
         self.last_command = b""
         self.last_local = b""
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
@@ -86,7 +90,7 @@ class ClientConnection(ClientSocket):
         self.in_flight = False
         """True while a group or a LOCAL command of this client waits for its replies."""
         self.watch = Watch()
-        self.user = owner.accounts.default
+        self.user = server.accounts.default
         self._asked_as = self.user
         """The user when the group in flight was checked. Another object now: the rules have changed."""
         self.tracking: Tracking | None = None
@@ -95,8 +99,12 @@ class ClientConnection(ClientSocket):
         self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
         self._limits = limits
         self._authenticated = True
-        self._stranger = False  # True: the client has never logged in, and has low limits.
-        self._turns = owner.turns
+        self._never_logged_in = False  # True: the client has the low limits of `gate.py`.
+        self._scheduler = server.scheduler
+        self._effects = server.effects
+        self._errors = server.stats.errors
+        self._slow_log = server.stats.slow_log
+        self._query_bytes_max = server.config.client.query_buffer_bytes_max
         self._waits = False  # True: the client waits for its turn.
 
     def __repr__(self) -> str:
@@ -125,28 +133,28 @@ class ClientConnection(ClientSocket):
     def authenticated(self, value: bool) -> None:
         self._authenticated = value
         self.renew_check()
-        if value and self._stranger:
-            self._stranger = False
+        if value and self._never_logged_in:
+            self._never_logged_in = False
             self._parser.limits = self._limits
-            self._owner.authenticated(self)
+            self._registry.authenticated(self)
 
     def renew_check(self) -> None:
         """Decide again which commands the client may send."""
-        self._queue.check, self._queue.checks_each = self._check(), self._owner.pause.active
+        self._queue.check, self._queue.checks_each = self._check(), self._server.pause.active
 
     def _check(self) -> Callable[[Command], Definition | ReplyError]:
         """Return what decides which commands the client may send now."""
-        owner = self._owner
-        check = owner.accounts.check_for(self)
+        server = self._server
+        check = server.accounts.check_for(self)
         if not self._authenticated:
-            check = owner.gate.check
-        elif self.protocol == RESP2 and (owner.subscriptions.has(self) or self in owner.history):
+            check = server.gate.check
+        elif self.protocol == RESP2 and (server.subscriptions.has(self) or self in server.change_feed):
             check = partial(pubsub.check_subscriber, check)
-        return owner.pause.check(self, check) if owner.pause.active else check
+        return server.pause.check(self, check) if server.pause.active else check
 
     def hold(self) -> None:
         """Allow only what `Gate` allows, until the client has logged in."""
-        self._stranger = True
+        self._never_logged_in = True
         self._parser.limits = LIMITS
         self.authenticated = False
 
@@ -165,32 +173,32 @@ class ClientConnection(ClientSocket):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Drop all waiting requests. Commands in flight are executed, and their replies are dropped."""
-        self._turns.answered(self._submitted)
+        self._scheduler.answered(self._submitted)
         self._submitted = 0
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         """Parse and execute requests, as far as this is fair to other clients."""
-        self._owner.effects.deliver_early()
+        self._effects.deliver_early()
         if self._closing:
             return
-        self.last_active_ms = self._owner.now_ms
+        self.last_active_ms = self._server.now_ms
         self.input_bytes += len(data)
-        if self._stranger:
+        if self._never_logged_in:
             data = self._read_unauthenticated(data)
             if not data:
                 return
         queue = self._queue
-        self._turns.spend(queue.receive(data))
+        self._scheduler.spend(queue.receive(data))
         self.advance()
-        if self._reading and (queue.full or self._owner.congested(self)):
+        if self._reading and (queue.full or self._registry.congested(self)):
             self._pause_reading()
-        elif self._turns.exhausted and not self._waits:
+        elif self._scheduler.exhausted and not self._waits:
             # Otherwise the event loop could read up to 8 MB from this socket before it does anything else.
             self._pause_reading()
             self._wait_for_turn()
         pending = self._parser.pending_bytes
-        if pending > self._owner.client_config.query_buffer_bytes_max:
+        if pending > self._query_bytes_max:
             self._warn("closed: a request is longer than client.query_buffer_bytes_max")
             self.abort()
         elif pending or self.held_bytes or not queue.empty:
@@ -207,7 +215,7 @@ class ClientConnection(ClientSocket):
 
         The commands are parsed one by one, because other limits apply to the data after the password.
         """
-        gate = self._owner.gate
+        gate = self._server.gate
         while self.commands_total < gate.commands_max:
             command, rest = self._parser.feed_one(data[:INPUT_BYTES_MAX])
             data = rest + data[INPUT_BYTES_MAX:]
@@ -234,13 +242,13 @@ class ClientConnection(ClientSocket):
 
     def advance(self) -> None:
         """Parse and execute requests: at once if this is fair, or else when it is this client's turn."""
-        turns, queue = self._turns, self._queue
+        scheduler, queue = self._scheduler, self._queue
         while self._may_run:
             if queue.empty:
                 if self._ended or self._parser.error is not None:
                     self._when_idle()
                 return
-            if not turns.free and (turns.exhausted or not self._has_little):
+            if not scheduler.free and (scheduler.exhausted or not self._has_little):
                 self._wait_for_turn()
                 return
             self._work()
@@ -264,12 +272,12 @@ class ClientConnection(ClientSocket):
 
     def _wait_for_turn(self) -> None:
         self._waits = True
-        self._turns.add(self, first=self._has_little)
+        self._scheduler.add(self, first=self._has_little)
 
     def _work(self) -> None:
         """Parse and execute as much as one turn allows."""
         if self._queue.input_bytes:
-            self._turns.spend(self._queue.fill())
+            self._scheduler.spend(self._queue.fill())
         if self._queue.commands:
             self._proceed()
 
@@ -284,7 +292,7 @@ class ClientConnection(ClientSocket):
         out: list[bytes] = []
         local_commands = 0
         local_begin_s = 0.0
-        clock_s = self._turns.clock_s
+        clock_s = self._scheduler.clock_s
         while taken < total and not self._closing:
             # CLIENT REPLY SKIP concerns only the next command.
             if queue.transaction is not None:
@@ -311,8 +319,8 @@ class ClientConnection(ClientSocket):
                 if local_commands >= LOCAL_COMMANDS_MAX or clock_s() - local_begin_s >= LOCAL_S_MAX:
                     break
         if local_commands:
-            self._turns.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
-            self._owner.subscriptions.neighbours.tell_changes()  # Before SUBSCRIBE has its reply.
+            self._scheduler.spend(local_commands + int((clock_s() - local_begin_s) * STEPS_A_SECOND))
+            self._server.subscriptions.remote.tell_changes()  # Before SUBSCRIBE has its reply.
         if out and self._transport is not None:
             self._send(self._transport, b"".join(out))
         self.commands_total += taken
@@ -326,15 +334,15 @@ class ClientConnection(ClientSocket):
 
     def _submit(self, group: CommandGroup, count: int) -> ReplyError | None:
         """Submit a group that was made of `count` commands of the client. Return None, or a refusal."""
-        refusal = self._owner.submit(group)
+        refusal = self._server.submit(group)
         if refusal is not None:
-            return self._owner.refusal_error(refusal)
+            return self._server.refusal_error(refusal)
         self.in_flight = True
         self._asked_as = self.user
         self._submitted = count
         if self.tracking is not None:
-            self._owner.tracking.submitted(self, group)
-        self._turns.submitted(count)
+            self._server.tracking.submitted(self, group)
+        self._scheduler.submitted(count)
         self._group = group
         return None
 
@@ -355,18 +363,18 @@ class ClientConnection(ClientSocket):
             data = encode_with(announced, replies, len(replies) if ran is None else ran, self.protocol)
         else:
             data = encode_all(replies, self.protocol)
-        self._owner.errors.count(replies, data)
+        self._errors.count(replies, data)
         return data
 
     def _run_local(self, definition: Definition | ReplyError, args: Command) -> bytes | None:
         """Execute a LOCAL command, and return the bytes of its reply. None: the reply comes later."""
         if self.tracking is not None:
-            self._owner.tracking.runs_local(self, definition, args)
+            self._server.tracking.runs_local(self, definition, args)
         if isinstance(definition, ReplyError):
             reply: LocalReply = definition
         else:
             self.last_local = definition.name
-            reply = self._owner.execute_local(self, args, definition)
+            reply = execute(self._server, self, args, definition)
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()
         return self._conclude(reply)
@@ -396,20 +404,20 @@ class ClientConnection(ClientSocket):
         self._queue.waits = True
         self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
-        reply.when_resolved(lambda reply: self._owner.answer_soon(Answer(self, 1, (reply,))))
+        reply.when_resolved(lambda reply: self._registry.answer_soon(Answer(self, 1, (reply,))))
         if self._ended:
             self.end_wait()
 
     def answer(self, answer: Answer) -> None:
         """Write the replies to the group in flight, and continue with the next commands."""
         self.in_flight = self._queue.waits = False
-        self._turns.answered(self._submitted)
+        self._scheduler.answered(self._submitted)
         self._submitted = 0
         group, self._group = self._group, None
         if self._transport is None:
             return
         if self.tracking is not None:
-            self._owner.tracking.answered(self, answer)
+            self._server.tracking.answered(self, answer)
         if self._slow_log.without_client and group is not None:
             self._slow_log.answered(self, group)
         ask, self._ask = self._ask, None
@@ -418,7 +426,7 @@ class ClientConnection(ClientSocket):
             assert group is not None, "this is the reply to it"
             self.run_again(original(group.reads[0][1]))
             return
-        error = None if answer.refusal is None else self._owner.refusal_error(answer.refusal)
+        error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
         if ask is not None:
             data = self._conclude(ask.answered(replies) if error is None else ask.refused(error))
             self.renew_check()
@@ -443,7 +451,7 @@ class ClientConnection(ClientSocket):
         else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
             self.in_flight = True
             self.hold_messages()
-            self._owner.effects.when_delivered().when_resolved(partial(self._reply_with_messages, data))
+            self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data))
 
     def _reply_with_messages(self, data: bytes, _delivered: Reply) -> None:
         self.in_flight = False
@@ -479,8 +487,8 @@ class ClientConnection(ClientSocket):
     def end_wait(self) -> None:
         """Let a client wait no longer for a key, for other nodes or for the end of a pause. It has probably
         gone, or its user was deleted. Unless it gets an element at this moment, its commands are dropped."""
-        if self in self._owner.pause:
-            self._owner.pause.leave(self)
-            self._owner.answer_soon(Answer(self, 1, (_GONE,)))
+        if self in self._server.pause:
+            self._server.pause.leave(self)
+            self._registry.answer_soon(Answer(self, 1, (_GONE,)))
         else:
-            self._owner.unblock(self, _GONE)
+            unblock_client(self._server, self, _GONE)

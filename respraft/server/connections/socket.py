@@ -16,76 +16,14 @@ Above the limit, the server closes the clients that use the most memory.
 
 import asyncio
 from collections import deque
-from typing import Protocol, cast
+from typing import cast
 
-from respraft.config import ClientConfig
-from respraft.engine.definition import Definition
-from respraft.engine.table import CommandTable
-from respraft.net.limited_log import LimitedLog
-from respraft.replica.answer import Answer, Refusal
-from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.state_machine import Command
-from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, encode
 from respraft.resp.requests import RequestParser
-from respraft.server.clients.auth import Accounts, Gate, address_text, host_of
-from respraft.server.clients.pause import Pause
-from respraft.server.clients.tracking import TrackingTable
-from respraft.server.commands.views import LocalReply
+from respraft.server.clients.gate import address_text, host_of
+from respraft.server.commands.views import ReplyMode
+from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue
-from respraft.server.pubsub.change_feed import ChangeFeed
-from respraft.server.pubsub.subscriptions import Subscriptions
-from respraft.server.runtime.effect_queue import EffectQueue
-from respraft.server.runtime.scheduler import Scheduler
-from respraft.server.stats.errorstats import ErrorCounts
-from respraft.server.stats.slowlog import SlowLog
-
-
-class Owner(Protocol):
-    """What a client needs from the server. `registry.py` and `server/server.py` implement it."""
-
-    client_config: ClientConfig
-    table: CommandTable
-    accounts: Accounts
-    gate: Gate
-    limited_log: LimitedLog
-    turns: Scheduler
-    effects: EffectQueue
-    subscriptions: Subscriptions
-    pause: Pause
-    tracking: TrackingTable
-    history: ChangeFeed
-    errors: ErrorCounts
-    slow_log: SlowLog
-    held_bytes: int
-    """Memory that all clients use. Each client updates it when its own share changes."""
-
-    @property
-    def now_ms(self) -> float: ...
-
-    def may_only_read(self, args: Command, /) -> bool: ...
-
-    def submit(self, group: CommandGroup) -> Refusal | None: ...
-
-    def execute_local(
-        self, client: Client, args: Command, definition: Definition | None = None
-    ) -> LocalReply: ...
-
-    def refusal_error(self, refusal: Refusal) -> ReplyError: ...
-
-    def connected(self, client: Client) -> bool: ...
-
-    def authenticated(self, client: Client) -> None: ...
-
-    def disconnected(self, client: Client) -> None: ...
-
-    def unblock(self, client: Client, error: ReplyError | None) -> bool: ...
-
-    def congested(self, client: Client) -> bool: ...
-
-    def answer_soon(self, answer: Answer) -> None: ...
-
-    def relieve(self) -> None: ...
 
 
 class UnreadReplies:
@@ -122,22 +60,24 @@ class UnreadReplies:
 class ClientSocket(asyncio.Protocol):
     """Reads, writes and closes the socket of one client. `ClientConnection` adds the commands."""
 
-    def __init__(self, owner: Owner, parser: RequestParser, queue: RequestQueue) -> None:
+    def __init__(self, server: Owner, registry: Registry, parser: RequestParser, queue: RequestQueue) -> None:
         """Wait for the transport.
 
         Args:
-            owner: The server.
+            server: Its parts, and the way to the replica.
+            registry: All connections.
             parser: Of the queue. After an invalid request, the connection is closed.
             queue: The requests of this client. It decides whether the socket is read.
         """
         self.address = ""
         self.local_address = ""
         self.protocol = RESP2
-        self.reply_mode = "on"
+        self.reply_mode: ReplyMode = "on"
         self.output_bytes_total = 0
         self.held_bytes = 0
         """Memory that this client uses, including requests. Updated when it changes much."""
-        self._owner = owner
+        self._server = server
+        self._registry = registry
         self._parser = parser
         self._queue = queue
         self._transport: asyncio.Transport | None = None
@@ -179,7 +119,7 @@ class ClientSocket(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         self.address = address_text(transport.get_extra_info("peername"))
         self.local_address = address_text(transport.get_extra_info("sockname"))
-        if not self._owner.connected(self):
+        if not self._registry.connected(self):
             self._transport.write(b"-ERR max number of clients reached\r\n")
             self._transport.close()
             self._closing = True
@@ -190,7 +130,7 @@ class ClientSocket(asyncio.Protocol):
         self._closing = True
         self._queue.clear()
         self._count_held(0)
-        self._owner.disconnected(self)
+        self._registry.disconnected(self)
 
     def pause_writing(self) -> None:
         """Note that the client reads its replies more slowly than they are written."""
@@ -236,7 +176,7 @@ class ClientSocket(asyncio.Protocol):
             and not self._queue.full
             and not self._closing
             and self._transport is not None
-            and not self._owner.congested(self)
+            and not self._registry.congested(self)
         ):
             self._reading = True
             self._transport.resume_reading()
@@ -254,8 +194,8 @@ class ClientSocket(asyncio.Protocol):
 
     def _weigh(self) -> None:
         """Update the memory that this client uses, and enforce the limits."""
-        owner = self._owner
-        most = owner.client_config.output_buffer_bytes_max
+        registry = self._registry
+        most = self._server.config.client.output_buffer_bytes_max
         unread = self._unread.memory_bytes(self.output_bytes) if self._behind else 0
         messages = 0 if self._messages is None else len(self._messages)
         self._count_held(unread + messages + self._queue.memory_bytes)
@@ -264,20 +204,20 @@ class ClientSocket(asyncio.Protocol):
                 "has too many unread replies. Its next commands wait until it has read some of them. See "
                 "client.output_buffer_bytes_max"
             )
-        if unread and (unread > most // 2 or owner.held_bytes > most // 4 * 3):
+        if unread and (unread > most // 2 or registry.held_bytes > most // 4 * 3):
             self._writable = False
             self._pause_reading()
-        if owner.held_bytes > most:
-            owner.relieve()
+        if registry.held_bytes > most:
+            registry.relieve()
 
     def _count_held(self, held: int) -> None:
-        self._owner.held_bytes += held - self.held_bytes
+        self._registry.held_bytes += held - self.held_bytes
         self.held_bytes = held
 
     def _warn(self, text: str) -> None:
         """Log a problem with this client. The port is left out, so that `LimitedLog` recognises
         repetitions."""
-        self._owner.limited_log.warn(f"client at {host_of(self.address)} {text}")
+        self._server.limited_log.warn(f"client at {host_of(self.address)} {text}")
 
     # -- Closing -------------------------------------------------------------------------------------
 

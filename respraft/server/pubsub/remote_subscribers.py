@@ -16,6 +16,7 @@ from respraft.engine.glob import PATTERN_BYTES_MAX
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.patterns import Patterns
+from respraft.server.runtime.bus import Send
 
 CHANNEL: Final = 0
 PATTERN: Final = 1
@@ -63,7 +64,7 @@ class RemoteSubscribers:
     def __init__(
         self,
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         count: Callable[[int, bytes], int],
         names: Callable[[], Iterator[Name]],
         call_soon: Callable[[Callable[[], None]], object],
@@ -71,12 +72,12 @@ class RemoteSubscribers:
         """Begin without neighbours.
 
         Args:
-            tell: Sends a notice to the server of a node.
+            send: Sends a bus message.
             count: Returns how many subscribers this node has for a name.
             names: Yields the names that have subscribers here. They may change meanwhile.
             call_soon: Runs a function at the end of this pass of the event loop.
         """
-        self._tell = tell
+        self._send_to = send
         self._count = count
         self._names = names
         self._call_soon = call_soon
@@ -189,7 +190,7 @@ class RemoteSubscribers:
     def _send(self, peers: Iterable[NodeId], names: list[Name]) -> None:
         data = _encode([(kind, name, self._count(kind, name)) for kind, name in names])
         for peer in peers:
-            self._tell(peer, data)
+            self._send_to(peer, data)
 
 
 def _portions(names: Iterable[Name]) -> Iterator[list[Name]]:

@@ -14,16 +14,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, islice
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.node.interface import EffectReceiver
-from respraft.raft.message import NodeId
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Push, encode_all, push_header
 from respraft.server.pubsub.patterns import Patterns
 from respraft.server.pubsub.remote_subscribers import CHANNEL, PATTERN, SHARD_CHANNEL, RemoteSubscribers
+from respraft.server.runtime.bus import Send
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits, Subscriber
 
@@ -120,9 +120,9 @@ class Subscriptions(EffectReceiver):
     def __init__(
         self,
         effects: EffectQueue,
-        slow_readers: OutputLimits,
+        output_limits: OutputLimits,
         *,
-        tell: Callable[[NodeId, bytes], None],
+        send: Send,
         call_soon: Callable[[Callable[[], None]], object],
         when_used: Callable[[bool], None],
         warn: Callable[[str], None],
@@ -131,8 +131,8 @@ class Subscriptions(EffectReceiver):
 
         Args:
             effects: Where messages come from.
-            slow_readers: Sends them.
-            tell: Sends a notice to the server of another node.
+            output_limits: Sends them.
+            send: Sends a bus message.
             call_soon: Runs a function in the next pass of the event loop.
             when_used: Is told when there is a first subscriber, and when there is none any more.
             warn: Logs a sentence.
@@ -140,8 +140,8 @@ class Subscriptions(EffectReceiver):
         self.channels: Final = Names(CHANNEL)
         self.patterns: Final = Names(PATTERN)
         self.shard_channels: Final = Names(SHARD_CHANNEL)
-        self.neighbours: Final = RemoteSubscribers(
-            tell=tell, count=self._count_here, names=self._names_here, call_soon=call_soon
+        self.remote: Final = RemoteSubscribers(
+            send=send, count=self._count_here, names=self._names_here, call_soon=call_soon
         )
         self._compared: Final = Patterns()  # The names in `patterns`.
         self._count_until: int | None = None  # Steps, until the next pass. None: this pass has taken none.
@@ -149,7 +149,7 @@ class Subscriptions(EffectReceiver):
         self._late: deque[tuple[bytes, bytes]] = deque()
         self._late_bytes = 0
         self._effects = effects
-        self._slow_readers = slow_readers
+        self._output_limits = output_limits
         self._call_soon = call_soon
         self._when_used = when_used
         self._warn = warn
@@ -164,6 +164,14 @@ class Subscriptions(EffectReceiver):
     def has(self, client: Subscriber) -> bool:
         """Tell whether a client has any subscription."""
         return any(client in names.by_client for names in self._kinds())
+
+    def all_allowed(self, client: Any) -> bool:
+        """Tell whether the ACL of a client's user allows all of its subscriptions."""
+        return all(
+            client.user.allows_channel(name, is_pattern=names is self.patterns)
+            for names in self._kinds()
+            for name in names.of(client)
+        )
 
     def subscribe(self, client: Subscriber, names: Names, name: bytes) -> None:
         """Give a client the messages of a channel, or of all channels that match a pattern.
@@ -210,9 +218,9 @@ class Subscriptions(EffectReceiver):
         """
         if kind == SHARD_MESSAGE:
             return self.count_all(self.shard_channels, channel)
-        if not self._compared and not self.neighbours.has_patterns:
+        if not self._compared and not self.remote.has_patterns:
             return self.count_all(self.channels, channel)
-        steps = self._compared.steps + self.neighbours.steps
+        steps = self._compared.steps + self.remote.steps
         if self._count_until is None:
             self._count_until = steps + COMPARED_AT_ONCE
             self._call_soon(self._begin_pass)
@@ -220,27 +228,27 @@ class Subscriptions(EffectReceiver):
             return self.count_all(self.channels, channel)
         here = self._count_here(CHANNEL, channel)
         here += sum([self._count_here(PATTERN, pattern) for pattern in self._compared.matching(channel)])
-        return here + self.neighbours.receivers(channel)
+        return here + self.remote.receivers(channel)
 
     def _begin_pass(self) -> None:
         self._count_until = None
 
     def count_all(self, names: Names, name: bytes) -> int:
         """Return how many subscribers a channel or pattern has on all nodes."""
-        return self._count_here(names.kind, name) + self.neighbours.count(names.kind, name)
+        return self._count_here(names.kind, name) + self.remote.count(names.kind, name)
 
     def names_of_all(self, names: Names) -> Iterator[bytes]:
         """Yield the channels or patterns that have subscribers on any node. They may change meanwhile."""
         seen = set(names.by_name)
         yield from list(seen)
-        for name in self.neighbours.names(names.kind):
+        for name in self.remote.names(names.kind):
             if name not in seen:
                 seen.add(name)
                 yield name
 
     def has_many(self, names: Names) -> bool:
         """Tell whether `names_of_all` may take too long for one turn."""
-        return len(names.by_name) + self.neighbours.names_total > NAMES_AT_ONCE
+        return len(names.by_name) + self.remote.names_total > NAMES_AT_ONCE
 
     def publish(self, messages: Iterable[tuple[int, bytes, bytes]]) -> None:
         """Send messages to the subscribers of this node: the kind of each one, its channel and its text."""
@@ -309,7 +317,7 @@ class Subscriptions(EffectReceiver):
     def _send(self, outgoing: "_Outgoing") -> None:
         for client, pieces in outgoing.items():
             for data in _writes(pieces):
-                if not self._slow_readers.send(client, data):
+                if not self._output_limits.send(client, data):
                     break
 
     def on_effects(self, effects: Sequence[Message]) -> None:
@@ -336,7 +344,7 @@ class Subscriptions(EffectReceiver):
 
     def _update(self, names: Names, name: bytes) -> None:
         """A subscription has begun or ended."""
-        self.neighbours.changed(names.kind, name)
+        self.remote.changed(names.kind, name)
         used = any(each.by_name for each in self._kinds())
         if used != self._used:
             self._used = used

@@ -1,44 +1,57 @@
-"""Notices: what the servers of the nodes tell each other. The first byte says which part of the server gets
-the notice."""
+"""The bus: messages between the servers of the nodes. They bypass the log, and may be lost.
+
+The first byte of a message is its topic, which says which part of the server gets it.
+"""
 
 from collections.abc import Callable
+from enum import Enum
 from functools import partial
+from typing import TypeAlias
 
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 
+Send: TypeAlias = Callable[[NodeId, bytes], None]
+"""Sends a bus message to the same part of another node's server."""
+
+
+class Topic(bytes, Enum):
+    SUBSCRIBERS = b"s"
+    APPLIED_INDEX = b"p"
+    DIGESTS = b"d"
+    FINGERPRINTS = b"f"
+    FANOUT = b"q"
+    COMMIT_HINTS = b"i"
+    REPORTS = b"r"
+    EVENTS = b"e"
+
 
 class Bus(BusReceiver):
-    """Sends notices, and gives those of other nodes to the part that they are for."""
-
-    def __init__(self, tell: Callable[[NodeId, bytes], None]) -> None:
-        """Begin without receivers. `tell` sends data to the server of another node."""
-        self._tell = tell
+    def __init__(self, send: Send) -> None:
+        self._send = send
         self._receivers: dict[bytes, BusReceiver] = {}
 
-    def sender(self, topic: bytes) -> Callable[[NodeId, bytes], None]:
-        """Return a function that sends data to the same part of another server. `topic` is one byte."""
-        return partial(self._send, topic)
+    def sender(self, topic: Topic) -> Send:
+        """Return a function that sends messages of a topic."""
+        return partial(self._send_with, topic.value)
 
-    def receive(self, topic: bytes, receiver: BusReceiver) -> None:
-        """Give notices of a topic to `receiver`."""
-        self._receivers[topic] = receiver
+    def receive(self, topic: Topic, receiver: BusReceiver) -> None:
+        """Give the messages of a topic to `receiver`."""
+        self._receivers[topic.value] = receiver
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         for receiver in self._receivers.values():
             receiver.link_up(peer)
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         for receiver in self._receivers.values():
             receiver.link_down(peer)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
-        """See `BusReceiver`. A topic that is not known here comes from a newer release, and is ignored."""
+        """Pass on a message. An unknown topic comes from a newer release, and is ignored."""
         receiver = self._receivers.get(data[:1])
         if receiver is not None:
             receiver.on_bus_message(sender, data[1:])
 
-    def _send(self, topic: bytes, to: NodeId, data: bytes) -> None:
-        self._tell(to, topic + data)
+    def _send_with(self, topic: bytes, to: NodeId, data: bytes) -> None:
+        self._send(to, topic + data)

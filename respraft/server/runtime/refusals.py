@@ -15,6 +15,9 @@ ID_USED: Final = "IDUSED"
 UNREACHABLE: Final = "UNREACHABLE"
 """The node cannot be added, because the leader cannot reach it."""
 
+NO_CLUSTER: Final = "No Raft Cluster"
+"""Error text for a node that belongs to no cluster, as in RedisRaft."""
+
 _ERRORS: Final = {
     Refusal.NO_LEADER: errors.no_leader,
     Refusal.BUSY: errors.busy,
@@ -30,7 +33,7 @@ _CHANGE_CODES: Final = {
 }
 
 
-def refusal_error(refusal: Refusal, *, no_cluster: str) -> ReplyError:
+def refusal_error(refusal: Refusal, *, no_cluster: str = NO_CLUSTER) -> ReplyError:
     """Return the error reply to commands that were refused.
 
     Args:

@@ -41,7 +41,7 @@ class Monitors:
     def __init__(
         self,
         table: CommandTable,
-        slow_readers: OutputLimits,
+        output_limits: OutputLimits,
         *,
         time_s: Callable[[], float],
         when_used: Callable[[], None],
@@ -50,14 +50,14 @@ class Monitors:
 
         Args:
             table: Says which commands must not be shown.
-            slow_readers: Sends the lines.
+            output_limits: Sends the lines.
             time_s: Returns the Unix time.
             when_used: Called after the first monitor has come, and after the last one has gone.
         """
         self._table = table
         self._time_s = time_s
         self._when_used = when_used
-        self._slow_readers = slow_readers
+        self._output_limits = output_limits
         self._monitors: dict[Subscriber, None] = {}
 
     def __contains__(self, client: object) -> bool:
@@ -92,7 +92,7 @@ class Monitors:
         lines = [b"%b %b\r\n" % (start, quote(_shown(args))) for args in commands if self._is_public(args)]
         data = b"".join(lines)
         for monitor in list(self._monitors) if lines else ():
-            self._slow_readers.send(monitor, data)
+            self._output_limits.send(monitor, data)
 
     def _is_public(self, args: Args) -> bool:
         definition = self._table.check(args)

@@ -22,7 +22,8 @@ from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
 from respraft.server.stats.disk import free_bytes_of
 
-# Copies of the state of a node at one moment, for local commands.
+READY_ENTRIES_MAX: Final = 1000
+"""A node with more committed entries that are not applied is not ready, because its reads would wait."""
 
 
 class NodeState(StrEnum):
@@ -178,13 +179,7 @@ class Counters:
         )
 
 
-READY_ENTRIES_MAX: Final = 1000
-"""A node with more committed entries that are not applied is not ready, because its reads would wait."""
-
-
-def node_status(
-    node: ConsensusNode[Any], *, data_differs: bool = False, unloadable_items: int = 0
-) -> NodeStatus:
+def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_items: int) -> NodeStatus:
     """Return the status of a node and of the cluster, as this node knows it."""
     replica = node.replica
     state = replica.status()
@@ -228,21 +223,6 @@ def node_status(
         proxy_reqs=replica.counters.forwards_sent,
         proxy_outstanding_reqs=0 if raft.role is Role.LEADER else state.outstanding,
     )
-
-
-def snapshots(node: ConsensusNode[Any]) -> list[SnapshotStatus]:
-    """Return the snapshots that a node keeps."""
-    durable = node.replica.status().durable
-    return [
-        SnapshotStatus(
-            number=node.states.number,
-            index=durable.index,
-            term=durable.term,
-            time_ms=durable.time_ms,
-            size_bytes=size_of(node.states.path),
-            sent_to=node.states.sending,
-        )
-    ]
 
 
 def readiness(replica: Replica) -> tuple[bool, str]:

@@ -16,13 +16,13 @@ from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Reports
 from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
 from respraft.resp.replies import OK
-from respraft.server.clients.auth import Gate
+from respraft.server.clients.gate import Gate
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.stats import metrics
 from respraft.server.stats.events import EventLog
 from tests.unit.commands.keyspace import Keyspace
-from tests.unit.server.commands.fakes import STATUS, make_accounts, member
+from tests.unit.server.commands.fakes import STATUS, ignore, make_accounts, member
 
 
 class Page:
@@ -128,6 +128,9 @@ def visitors(
         effects,
         describe=lambda _client: b"",
         keeps_channels=lambda _client: True,
+        has_caught_up=lambda: True,
+        expel=ignore,
+        flush=ignore,
     )
     found = Visitors(accounts, Gate(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
     return lambda host, authorization: found.admits(host, site, authorization)

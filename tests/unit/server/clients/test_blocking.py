@@ -168,7 +168,7 @@ class Node:
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
 
-    def stocks(self) -> ReadyKeys:
+    def ready_keys(self) -> ReadyKeys:
         self.looks += 1
         return self.keyspace.machine.stocks(self.keyspace.now_ms)
 
@@ -684,11 +684,11 @@ def test_a_consumer_that_the_node_refuses_is_forgotten(refusal: Refusal) -> None
 @pytest.mark.parametrize("good_looks", [0, 1])
 def test_a_consumer_is_forgotten_after_an_exception(good_looks: int) -> None:
     class Failing(Node):
-        def stocks(self) -> ReadyKeys:
+        def ready_keys(self) -> ReadyKeys:
             if self.looks == good_looks:
                 self.looks += 1
                 raise OSError("the disk has failed")
-            return super().stocks()
+            return super().ready_keys()
 
     node, line = Failing(), "XREADGROUP GROUP g me BLOCK 0 STREAMS s >"
     node("XGROUP CREATE s g $ MKSTREAM")

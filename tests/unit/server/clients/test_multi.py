@@ -48,4 +48,4 @@ def test_exec_runs_no_local_command_that_the_rules_forbid_by_now() -> None:
     server.caller.user = User(b"alice")  # Without any rights.
     [refused] = server.run(b"EXEC")  # type: ignore[misc]
     assert isinstance(refused, ReplyError) and refused.code == "NOPERM"
-    assert server.node_config.client.idle_timeout_s != 7
+    assert server.config.client.idle_timeout_s != 7

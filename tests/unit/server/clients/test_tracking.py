@@ -32,7 +32,7 @@ def changed(server: FakeServer, *keys: bytes) -> None:
 
 def test_clients_hear_of_the_keys_with_their_prefixes() -> None:
     clients = [Cache(1, protocol=RESP3), Cache(2, protocol=RESP3)]
-    server = FakeServer(connections=[*clients])
+    server = FakeServer(clients=[*clients])
     server.run(b"CLIENT TRACKING ON BCAST PREFIX a: PREFIX b")
     server.run(b"CLIENT TRACKING ON BCAST PREFIX long:prefix")
     server.tracking.begin(clients[1], module.Tracking())
@@ -59,12 +59,12 @@ def test_prefixes_have_limits() -> None:
         tracking = module.Tracking()
         tracking.broadcast, tracking.prefixes = True, {b"b": None}
         with pytest.raises(ReplyError, match="Connect to another node"):
-            server.tracking.begin(server.connections[1], tracking)
+            server.tracking.begin(server.clients[1], tracking)
 
 
 def test_an_own_change_does_not_hide_the_change_of_another_client() -> None:
     client = Cache(1, protocol=RESP3)
-    server = FakeServer(connections=[client])
+    server = FakeServer(clients=[client])
     server.run(b"CLIENT TRACKING ON BCAST NOLOOP")
     server.tracking.submitted(client, CommandGroup(client, 0, [[b"INCR", b"k"]], [], 0))
     server.tracking.answered(client, Answer(client, 1, [2], index=2))

@@ -7,35 +7,28 @@ import tracemalloc
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
 
-from respraft import version
 from respraft.config import Config
-from respraft.engine.definition import Definition
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.server.clients.auth import (
+from respraft.server.clients.auth import LOGGED_BYTES_MAX
+from respraft.server.clients.gate import (
     COMMANDS_MAX,
     DENIED_COMMANDS_MAX,
     INPUT_BYTES_MAX,
-    LOGGED_BYTES_MAX,
     OUTPUT_BYTES_MAX,
 )
-from respraft.server.commands.table import COMMANDS, execute
-from respraft.server.commands.views import LocalReply
-from respraft.server.connections.connection import NAME_BYTES_MAX, ClientConnection
-from respraft.server.connections.registry import Connections
+from respraft.server.connections.connection import NAME_BYTES_MAX
+from respraft.server.connections.registry import ConnectionRegistry
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.redis_server import RedisServer
-from tests.unit.server.commands.fakes import CONFIG, FakeServer, make_effects
-
-pytestmark = pytest.mark.skipif(
-    version.kind() == "compiled", reason="the server of these tests is a subclass of a compiled class"
-)
+from tests.unit.server.commands.fakes import CONFIG, FakeServer, ignore
 
 NOAUTH = b"-NOAUTH Authentication required.\r\n"
 WRONGPASS = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
@@ -77,37 +70,21 @@ class Transport:
         self.closed = self.closed or "aborted"
 
 
-class Server(Connections):
-    """A server with real connections and LOCAL commands. It only records the other commands."""
+class Server(FakeServer):
+    """A server with real connections and local commands. It only records the other commands."""
 
-    now_ms = 0.0
-    is_congested = False
-    node_id = 1
-
-    def __init__(self, node_config: Config) -> None:
-        super().__init__(node_config.client, COMMANDS)
-        self.turns.clock_s = lambda: 0.0  # However busy this machine is, each client gets its turn whole.
-        self._view = FakeServer(node_config=node_config, accounts=self.accounts)
+    def __init__(self, config: Config) -> None:
+        super().__init__(config=config)
+        replica = SimpleNamespace(congested=False, client_gone=ignore)
+        self.clients = ConnectionRegistry(self, replica, lambda: 1, self.call_soon)
         self.submitted: list[Command] = []
-        self.effects = make_effects()
-        self.subscriptions = self._view.subscriptions
-        self.tracking = self._view.tracking
-        self.history = self._view.history
+
+    def may_only_read(self, _args: Command) -> bool:
+        return False
 
     def submit(self, group: CommandGroup) -> Refusal | None:
         self.submitted += [*group.writes, *(command for _, command in group.reads)]
         return None
-
-    def execute_local(
-        self, client: ClientConnection, args: Command, definition: Definition | None = None
-    ) -> LocalReply:
-        return execute(self._view, client, args, definition)
-
-    def refusal_error(self, refusal: Refusal) -> ReplyError:
-        raise NotImplementedError
-
-    def unblock(self, _client: object, _error: ReplyError | None) -> bool:
-        return False
 
 
 class Client:
@@ -115,7 +92,7 @@ class Client:
 
     def __init__(self, server: Server, host: str = "127.0.0.1") -> None:
         self.transport = Transport(host)
-        self.connection = server.accept()
+        self.connection = server.clients.accept()
         self.connection.connection_made(cast(asyncio.BaseTransport, self.transport))
 
     def says(self, *lines: str) -> bytes:
@@ -129,10 +106,7 @@ class Client:
 
 
 def serving(node_config: Config, scenario: Callable[[Server], None]) -> None:
-    async def run() -> None:
-        scenario(Server(node_config))
-
-    asyncio.run(run())
+    scenario(Server(node_config))
 
 
 def test_before_the_password_only_logging_in_is_possible() -> None:
@@ -272,7 +246,7 @@ def test_new_clients_replace_those_without_the_password_and_no_others() -> None:
         known.says("AUTH pa55")
         first, second, third = Client(server), Client(server), Client(server)
         assert [first.transport.closed, second.transport.closed] == ["aborted", ""]
-        assert server.connected_clients == 3
+        assert len(server.clients.by_id) == 3
         second.says("AUTH pa55")
         third.says("AUTH pa55")
         assert Client(server).transport.written == b"-ERR max number of clients reached\r\n"
@@ -343,7 +317,13 @@ def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
     def scenario(server: Server) -> None:
         machine = Keyspace().machine
         server.accounts.follow(
-            lambda: machine.users, server.effects, describe=lambda _client: b"", keeps_channels=bool
+            lambda: machine.users,
+            server.effects,
+            describe=lambda _client: b"",
+            keeps_channels=bool,
+            has_caught_up=lambda: True,
+            expel=ignore,
+            flush=ignore,
         )
         caller = Client(server).connection
         tracemalloc.start()

@@ -29,7 +29,7 @@ class Nodes:
             self.leader.on_bus_message(node_id, data)
 
         return CommitHints(
-            self.effects[node_id], tell=tell, other_leader=lambda: leader, report_commit=self.reported.append
+            self.effects[node_id], send=tell, other_leader=lambda: leader, report_commit=self.reported.append
         )
 
     def listen(self, kinds: int, *, for_clients: bool = True) -> None:

@@ -29,7 +29,7 @@ def comparing(tmp_path: Path) -> Iterator[ConsistencyCheck]:
 
     async def create() -> ConsistencyCheck:
         node = cast(Any, Standin(Cluster().nodes[1], tmp_path))
-        return ConsistencyCheck(node, tell=lambda _peer, _notice: None, scan=Future)
+        return ConsistencyCheck(node, send=lambda _peer, _notice: None, scan=Future)
 
     comparing = asyncio.run(create())
     for peer in (2, 3):

@@ -7,7 +7,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.cluster.fanout import WAIT_S, FanOut, client_id
 from respraft.server.commands import client
-from respraft.server.commands.client import run_for_others
+from respraft.server.commands.client import run_for_peer
 from respraft.server.runtime.deferred import Deferred
 from tests.unit.server.commands.fakes import FakeClient, FakeServer, FakeTimers
 
@@ -17,22 +17,19 @@ class Node(FakeServer):
 
     def __init__(self, nodes: dict[int, "Node"], number: int, timers: FakeTimers) -> None:
         super().__init__(
-            connections=[
+            clients=[
                 FakeClient(id=client_id(each, number), address=f"10.0.0.{number}:{each}")
                 for each in (1, 2, 3)
             ]
         )
         self.hangs = False
-        self.everywhere = FanOut(
+        self.fanout = FanOut(
             timers,
-            tell=lambda to, data: (
-                None if nodes[to].hangs else nodes[to].everywhere.on_bus_message(number, data)
-            ),
-            answer=lambda args, after: run_for_others(self, args, after),
+            send=lambda to, data: None if nodes[to].hangs else nodes[to].fanout.on_bus_message(number, data),
+            answer=lambda args, after: run_for_peer(self, args, after),
             understood=lambda: True,
         )
         nodes[number] = self
-        self.ask_others = self.everywhere.ask  # type: ignore[method-assign]
 
 
 class Cluster:
@@ -45,7 +42,7 @@ class Cluster:
             Node(self.nodes, number, self.timers)
         for number, node in self.nodes.items():
             for other in self.nodes.keys() - {number}:
-                node.everywhere.link_up(other)
+                node.fanout.link_up(other)
 
     def run(self, line: bytes) -> Reply:
         """Run a command on node 1. The other nodes answer at once."""
@@ -94,17 +91,18 @@ def test_kill_closes_the_clients_of_all_nodes() -> None:
     assert cluster.run(b"CLIENT KILL USER default") == 8
     assert [node.killed for node in cluster.nodes.values()] == [
         [2001, 3001],
-        [2002, 1002, 2002, 3002],
+        [1002, 2002, 3002],
         [1003, 1003, 2003, 3003],
     ]
 
 
 def test_unblock_ends_the_wait_of_a_client_of_another_node() -> None:
     cluster = Cluster()
-    cluster.nodes[3].blocked[2003] = None
+    node = cluster.nodes[3]
+    reply = node.replica_waits.wait(node.clients[1], 2, 0, int)
     assert cluster.run(b"CLIENT UNBLOCK 2002") == 0
     assert cluster.run(b"CLIENT UNBLOCK 2003 ERROR") == 1
-    assert str(cluster.nodes[3].blocked[2003]) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
+    assert str(reply.reply) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
 
 
 @pytest.mark.parametrize("end", ["time", "link"])
@@ -117,7 +115,7 @@ def test_a_node_that_stands_still_is_left_out(end: str) -> None:
     if end == "time":
         cluster.timers.sleep(WAIT_S)
     else:
-        node.everywhere.link_down(3)
+        node.fanout.link_down(3)
     assert reply.resolved
     assert isinstance(reply.reply, Verbatim)
     assert len(reply.reply.text.splitlines()) == 6
@@ -125,4 +123,4 @@ def test_a_node_that_stands_still_is_left_out(end: str) -> None:
 
 def test_a_notice_without_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="Expected"):
-        Cluster().nodes[1].everywhere.on_bus_message(2, b"\x01")
+        Cluster().nodes[1].fanout.on_bus_message(2, b"\x01")

@@ -54,7 +54,7 @@ class Checks:
         self.of = {
             node.id: FingerprintCheck(
                 Standin(node, None),
-                tell=partial(self.send, node.id),
+                send=partial(self.send, node.id),
                 give_up=node.replica.give_up_state,
                 clock_s=lambda: self.now_s,
             )

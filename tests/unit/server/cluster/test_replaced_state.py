@@ -47,7 +47,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
             told.append(msgspec.msgpack.decode(notice, type=Told))
             news.set()
 
-        comparing = ConsistencyCheck(cast(Any, Standin(node, tmp_path)), tell=tell, scan=scan)
+        comparing = ConsistencyCheck(cast(Any, Standin(node, tmp_path)), send=tell, scan=scan)
         leader.replica.snapshots.propose_comparison()
         cluster.settle()
         cluster.advance(50)
@@ -79,7 +79,7 @@ def test_the_only_voter_keeps_its_state_because_no_other_node_can_lead(tmp_path:
 
     async def run() -> None:
         standin = cast(Any, Standin(node, tmp_path))
-        ConsistencyCheck(standin, tell=lambda _peer, _notice: None, scan=Future)._remember()
+        ConsistencyCheck(standin, send=lambda _peer, _notice: None, scan=Future)._remember()
 
     asyncio.run(run())
     assert not node.replica.status().state_is_wrong
@@ -98,7 +98,7 @@ def test_a_node_that_becomes_the_only_voter_keeps_its_wrong_state(tmp_path: Path
 
     async def run() -> None:
         comparing = ConsistencyCheck(
-            cast(Any, Standin(node, tmp_path)), tell=lambda _peer, _notice: None, scan=Future
+            cast(Any, Standin(node, tmp_path)), send=lambda _peer, _notice: None, scan=Future
         )
         task = asyncio.create_task(comparing.run())
         await asyncio.sleep(0)

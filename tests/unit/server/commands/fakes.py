@@ -1,7 +1,7 @@
-"""A connection and a node that only exist in memory, for the tests of LOCAL commands."""
+"""A connection and a server in memory, for the tests of local commands. Most parts are the real ones."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -10,32 +10,40 @@ from typing import cast
 
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.acl import User
-from respraft.engine.command_stats import Meter, Usage
-from respraft.engine.definition import Definition
-from respraft.engine.scripting import ScriptUsage
+from respraft.engine.command_stats import Meter
 from respraft.engine.table import CommandTable
+from respraft.net.limited_log import LimitedLog
 from respraft.raft.ready import Role
 from respraft.replica.conf_change import Action
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
+from respraft.server.clients.blocking import BlockedClients
+from respraft.server.clients.gate import Gate
 from respraft.server.clients.multi import Transaction, Watch
+from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import Tracking, TrackingTable
-from respraft.server.cluster.backup_source import BackupSource, Snapshots
-from respraft.server.commands.table import COMMANDS, execute
-from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply
+from respraft.server.clients.watch import WatchedKeys
+from respraft.server.cluster.backup_source import BackupSource
+from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.wait_replicas import ReplicaWaits
+from respraft.server.commands.client import run_for_peer
+from respraft.server.commands.dispatch import execute
+from respraft.server.commands.table import COMMANDS
+from respraft.server.commands.views import Ask, LocalReply, NoReply
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
+from respraft.server.runtime.bus import Send
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.output_limits import OutputLimits
+from respraft.server.runtime.persistence import Persistence
 from respraft.server.runtime.scheduler import LongWork, Scheduler
-from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.monitor import Monitors
-from respraft.server.stats.rates import Rates
 from respraft.server.stats.slowlog import SlowLog
+from respraft.server.stats.stats import Stats
 from respraft.server.stats.status import (
     Counters,
     DatabaseSize,
@@ -108,18 +116,8 @@ STATUS = NodeStatus(
 )
 
 
-def make_history() -> ChangeFeed:
-    """Return a history without changes."""
-    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    return ChangeFeed(
-        effects, applied_index=lambda: 1, revisions_max=lambda: 10, call_later=lambda _delay, _call: None
-    )
-
-
-def make_tracking() -> TrackingTable:
-    """Return a table that hears of no changes."""
-    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    return TrackingTable(effects, COMMANDS, lambda _id: None, subscribes=bool)
+def ignore(*_arguments: object) -> None:
+    """Stand for a callback that no test looks at."""
 
 
 def make_slow_log() -> SlowLog:
@@ -132,20 +130,15 @@ def make_effects() -> EffectQueue:
     return EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
 
 
-def make_slow_readers() -> OutputLimits:
+def make_output_limits() -> OutputLimits:
     """Return the default limits for subscribers. No time passes."""
     return OutputLimits(lambda: CONFIG.client, time_s=lambda: 0.0, warn=lambda _text: None)
 
 
-def make_subscriptions(tell: Callable[[int, bytes], None] = lambda _peer, _data: None) -> Subscriptions:
+def make_subscriptions(send: Send = lambda _peer, _data: None) -> Subscriptions:
     """Return subscriptions that get no messages."""
     return Subscriptions(
-        make_effects(),
-        make_slow_readers(),
-        tell=tell,
-        call_soon=lambda _call: None,
-        when_used=lambda _used: None,
-        warn=lambda _text: None,
+        make_effects(), make_output_limits(), send=send, call_soon=ignore, when_used=ignore, warn=ignore
     )
 
 
@@ -204,6 +197,7 @@ class FakeClient:
     tracking: Tracking | None = None
     watch: Watch = field(default_factory=Watch)
     closes: bool = False
+    aborted: bool = False
 
     def push(self, data: bytes) -> None:
         raise NotImplementedError
@@ -217,21 +211,16 @@ class FakeClient:
         self.closes = True
 
     def abort(self) -> None:
-        self.closes = True
+        self.closes = self.aborted = True
 
     def close_after_reply(self) -> None:
         self.closes = True
 
 
-def make_accounts(requirepass: str = "") -> Accounts:
+def make_accounts(requirepass: str = "", table: CommandTable = COMMANDS) -> Accounts:
     """Return the accounts of a node whose state has no users."""
     return Accounts(
-        COMMANDS,
-        requirepass=requirepass,
-        clients=lambda: (),
-        dismiss=lambda _client: None,
-        now_ms=lambda: 0.0,
-        log_max=lambda: 128,
+        table, requirepass=requirepass, clients=(), dismiss=ignore, now_ms=lambda: 0.0, log_max=lambda: 128
     )
 
 
@@ -258,192 +247,137 @@ class FakeCluster:
         reply.resolve(then(self.done))
         return reply
 
+    def transfer_leadership(self, to: int) -> Reply:
+        self.asked.append(("transfer", to))
+        return OK
+
     def _note(self, *asked: object) -> Deferred:
         self.asked.append(asked)
         return Deferred()
 
 
-@dataclass
-class FakePause:
-    """Notes the pauses."""
+class FakeStats(Stats):
+    """The real counters, with fixed figures in place of those of a node."""
 
-    begun: list[tuple[float, bool]] = field(default_factory=list)
-    ended: int = 0
-
-    def begin(self, seconds: float, *, everything: bool) -> None:
-        self.begun.append((seconds, everything))
-
-    def end(self) -> None:
-        self.ended += 1
-
-
-@dataclass
-class FakeServer:
-    """One node with the clients 1, 2 and 3. Commands come from client 1 unless a test says otherwise."""
-
-    table: CommandTable = COMMANDS
-    node_config: Config = CONFIG
-    run_id: str = "0123456789" * 4
-    uptime_s: float = 100_000.5
-    startup_bytes: int = 1000
-    now_ms: float = 90_500.0
-    blocked: dict[int, Reply] = field(default_factory=dict)
-    accounts: Accounts = field(default_factory=make_accounts)
-    errors: ErrorCounts = field(default_factory=ErrorCounts)
-    effects: EffectQueue = field(default_factory=make_effects)
-    slow_log: SlowLog = field(default_factory=make_slow_log)
-    pause: FakePause = field(default_factory=FakePause)
-    monitors: Monitors = field(
-        default_factory=lambda: Monitors(
-            COMMANDS, make_slow_readers(), time_s=lambda: 1.5, when_used=lambda: None
+    def __init__(self, keyspace: Keyspace, status: NodeStatus, events: EventLog) -> None:
+        self.status = status
+        super().__init__(
+            None,
+            keyspace.machine,
+            config=lambda: CONFIG.client,
+            client_totals=Counters,
+            events=events,
+            call_soon=ignore,
         )
-    )
-    turns: list[Callable[[], None]] = field(default_factory=list)
-    """What runs in the next pass of the event loop."""
-    long_work: LongWork = field(init=False)
-    subscriptions: Subscriptions = field(default_factory=make_subscriptions)
-    tracking: TrackingTable = field(default_factory=make_tracking)
-    history: ChangeFeed = field(default_factory=make_history)
-    events: EventLog = field(default_factory=EventLog)
-    downloads: BackupSource = field(default_factory=lambda: BackupSource(cast(Snapshots, None)))
-    """Nobody takes a snapshot."""
-    status: NodeStatus = STATUS
-    connections: list[FakeClient] = field(
-        default_factory=lambda: [
-            FakeClient(id=number, address=f"127.0.0.1:5000{number}") for number in (1, 2, 3)
-        ]
-    )
-    others: list[int | bytes] = field(default_factory=list)
-    """What the other nodes reply to CLIENT LIST, KILL and UNBLOCK."""
-    killed: list[int] = field(default_factory=list)
-    handed_to: list[int] = field(default_factory=list)
-    flushes: list[Deferred] = field(default_factory=list)
-    cluster: FakeCluster = field(default_factory=FakeCluster)
-    keyspace: Keyspace = field(default_factory=Keyspace)
-    counters_reset: bool = False
-    lately: Rates = field(default_factory=lambda: Rates(Counters, lambda: 0.0))
-    saves: int = 0
-    last_save_s: int = 1_700_000_000
-    stops: bool = False
-    is_embedded: bool = False
+        self._reset_at = Counters()
+        self.run_id = "0123456789" * 4
+        self.startup_bytes = 1000
 
-    def __post_init__(self) -> None:
-        self.long_work = LongWork(Scheduler(self.turns.append))
-
-    @property
-    def blocked_clients(self) -> int:
-        return len(self.blocked)
-
-    def is_blocked(self, client: ClientView) -> bool:
-        return client.id in self.blocked
-
-    def unblock(self, client: ClientView, error: ReplyError | None) -> bool:
-        if client.id not in self.blocked:
-            return False
-        self.blocked[client.id] = error
-        return True
-
-    def wait_for_copies(
-        self, client: ClientView, count: int, timeout_ms: int, make_reply: Callable[[int], Reply]
-    ) -> Reply | Deferred:
-        if count <= 1:
-            return make_reply(1)
-        self.blocked[client.id] = timeout_ms
-        return Deferred()
-
-    def ask_others(
-        self, args: list[bytes], make_reply: Callable[[list[int | bytes]], Reply]
-    ) -> Reply | Deferred:
-        return make_reply(self.others)
-
-    def when_all_know(self, reply: Reply) -> Reply | Deferred:
-        return reply
-
-    def shut_down(self) -> bool:
-        self.stops = not self.is_embedded
-        return self.stops
+    def uptime_s(self) -> float:
+        return 100_000.5
 
     def wall_ms(self) -> int:
         return 1_700_000_000_123
 
-    def execute_local(
-        self, client: ClientView, args: list[bytes], definition: Definition | None = None
-    ) -> LocalReply:
-        return execute(self, client, args, definition)
-
-    def watch(self, _client: ClientView, _keys: Sequence[bytes]) -> Ask:
-        return Ask(lambda _replies: OK)
-
-    def settle_watch(self, _client: ClientView) -> Deferred:
-        return self.effects.when_delivered()
-
-    def unwatch(self, client: ClientView) -> None:
-        client.watch = Watch()
-
-    def clients(self) -> Iterable[ClientView]:
-        return list(self.connections)
-
-    def kill(self, client: ClientView) -> None:
-        self.killed.append(client.id)
-
     def raft_status(self) -> NodeStatus:
         return self.status
 
-    def snapshot_now(self) -> Deferred:
-        self.flushes.append(Deferred())
-        return self.flushes[-1]
-
-    def snapshots(self) -> Iterable[SnapshotStatus]:
-        return [
-            SnapshotStatus(
-                number=2, index=35, term=2, time_ms=1_700_000_000_000, size_bytes=54321, sent_to=(3,)
-            )
-        ]
-
-    def transfer_leadership(self, to: int) -> Reply | Deferred:
-        self.handed_to.append(to)
-        return OK
+    def snapshots(self) -> list[SnapshotStatus]:
+        time_ms = 1_700_000_000_000
+        return [SnapshotStatus(number=2, index=35, term=2, time_ms=time_ms, size_bytes=54321, sent_to=(3,))]
 
     def database_sizes(self) -> Mapping[int, DatabaseSize]:
         return {3: DatabaseSize(keys=1, expires=0), 0: DatabaseSize(keys=10, expires=2)}
 
-    def script_usage(self) -> ScriptUsage:
-        return self.keyspace.machine.script_usage()
-
-    def counters(self) -> Counters:
-        totals = Counters(
+    def totals(self) -> Counters:
+        return Counters(
             commands=99, connections=8, rejected=1, input_bytes=1000, output_bytes=2000, hits=7, misses=3
         )
-        return totals.since(totals) if self.counters_reset else totals
 
-    def usage(self) -> Mapping[str, Usage]:
-        return self.keyspace.machine.meter.usage()
 
-    def reset_counters(self) -> None:
-        self.counters_reset = True
+class FakeServer:
+    """One node with the clients 1, 2 and 3. Commands come from client 1 unless a test says otherwise."""
+
+    now_ms = 90_500.0
+
+    def __init__(
+        self,
+        *,
+        config: Config = CONFIG,
+        table: CommandTable = COMMANDS,
+        status: NodeStatus = STATUS,
+        clients: list[FakeClient] | None = None,
+        events: EventLog | None = None,
+    ) -> None:
+        self.config = config
+        self.table = table
+        self.clients = clients or [FakeClient(id=each, address=f"127.0.0.1:5000{each}") for each in (1, 2, 3)]
+        self.keyspace = Keyspace()
+        self.timers = timers = FakeTimers()
+        self.soon: list[Callable[[], None]] = []
+        """What runs in the next pass of the event loop."""
+        self.flushes: list[Callable[[], None]] = []
+        """For each flush of the state, what is called at its end."""
+        self.stops = False
+        self.stop = partial(setattr, self, "stops", True)
+        self.clock_s = 0.0
+        self.scheduler = Scheduler(self.call_soon, lambda: self.clock_s)
+        self.long_work = LongWork(self.scheduler)
+        self.limited_log = LimitedLog(lambda: 0.0)
+        self.effects = EffectQueue(want=ignore, call_soon=self.call_soon)
+        self.output_limits = make_output_limits()
+        self.persistence = Persistence(
+            SimpleNamespace(compact=self.flushes.append, states=SimpleNamespace(flushed_s=1_700_000_000))
+        )
+        self.stats = FakeStats(self.keyspace, status, events or EventLog())
+        self.monitors = Monitors(table, self.output_limits, time_s=lambda: 1.5, when_used=ignore)
+        self.subscriptions = make_subscriptions()
+        self.change_feed = ChangeFeed(
+            make_effects(), applied_index=lambda: 1, revisions_max=lambda: 10, call_later=ignore
+        )
+        self.accounts = make_accounts(config.client.requirepass, table)
+        self.gate = Gate(config.client, table, self.accounts)
+        self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
+        self.pause = Pause(timers, ignore)
+        self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
+        self.watches = WatchedKeys(
+            self.effects, holders_of=lambda _key: set(), applied_index=lambda: 1, log_checks_absence=bool
+        )
+        self.backups = BackupSource(None)
+        self.cluster = FakeCluster()
+        self.fanout = FanOut(timers, send=ignore, answer=partial(run_for_peer, self), understood=lambda: True)
+        self.replica_waits = ReplicaWaits(timers, send=ignore, applied_index=lambda: 1, guaranteed=lambda: 1)
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        self.soon.append(callback)
 
     def settings(self) -> Mapping[str, int]:
         return self.keyspace.machine.settings()
 
     def reconfigure(self, config: Config) -> None:
-        self.node_config = config
+        self.config = config
+
+    @property
+    def killed(self) -> list[int]:
+        return [client.id for client in self.clients if client.aborted]
 
     @property
     def caller(self) -> FakeClient:
-        return self.connections[0]
+        return self.clients[0]
 
     def run(self, line: bytes) -> LocalReply:
         """Execute the words of a line for client 1."""
         return self.run_words(line.split())
 
     def run_words(self, words: list[bytes]) -> LocalReply:
-        return execute(self, self.caller, words)
+        found = self.table.check(words)
+        return found if isinstance(found, ReplyError) else execute(self, self.caller, words, found)
 
     def run_turns(self) -> int:
         """Do the work that is divided into turns. Return how many turns it took."""
         count = 0
-        while self.turns:
-            self.turns.pop()()
+        while self.soon:
+            self.soon.pop()()
             count += 1
         return count
 

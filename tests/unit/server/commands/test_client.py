@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.resp.replies import OK, Verbatim
-from respraft.server.clients.multi import Transaction
+from respraft.server.clients.multi import HELD, Transaction
 from respraft.server.commands.client import NAME_BYTES_MAX
 from respraft.server.commands.views import NO_REPLY
 from tests.unit.server.commands.fakes import FakeServer
@@ -71,8 +71,8 @@ def test_info_is_a_line_in_the_form_of_redis() -> None:
 
 def test_list_shows_all_in_order_or_those_asked_for() -> None:
     server = FakeServer()
-    server.connections[1].last_command = b"GET"
-    server.connections[2].last_command = b"evil\nid=9 "
+    server.clients[1].last_command = b"GET"
+    server.clients[2].last_command = b"evil\nid=9 "
     lines = lines_of(server.run(b"CLIENT LIST"))
     assert [line["id"] for line in lines] == ["1", "2", "3"]
     assert [line["cmd"] for line in lines] == ["client|list", "get", "NULL"]
@@ -139,8 +139,8 @@ def test_kill_takes_those_that_pass_all_filters(line: bytes, killed: list[int], 
 
 
 def test_kill_takes_old_connections() -> None:
-    server = FakeServer(now_ms=90_500.0)
-    for client, created_ms in zip(server.connections, (0, 60_500, 60_501), strict=True):
+    server = FakeServer()
+    for client, created_ms in zip(server.clients, (0, 60_500, 60_501), strict=True):
         client.created_ms = created_ms
     assert server.run(b"CLIENT KILL MAXAGE 30") == 1
     assert server.killed == [2]
@@ -168,8 +168,8 @@ def test_flags() -> None:
 
 def test_flags_of_what_a_client_does() -> None:
     server = FakeServer()
-    blocked, other = server.connections[1:]
-    server.blocked[blocked.id] = None
+    blocked, other = server.clients[1:]
+    server.replica_waits.wait(blocked, 2, 0, int)
     other.transaction = Transaction(0)
     other.watch.changed = True
     server.subscriptions.subscribe(other, server.subscriptions.channels, b"c")
@@ -183,28 +183,32 @@ def test_flags_of_what_a_client_does() -> None:
 
 def test_the_last_subcommand_is_shown() -> None:
     server = FakeServer()
-    server.connections[1].last_command, server.connections[1].last_local = b"config", b"CONFIG|GET"
-    server.connections[2].last_command, server.connections[2].last_local = b"get", b"CONFIG|GET"
+    server.clients[1].last_command, server.clients[1].last_local = b"config", b"CONFIG|GET"
+    server.clients[2].last_command, server.clients[2].last_local = b"get", b"CONFIG|GET"
     assert [line["cmd"] for line in lines_of(server.run(b"CLIENT LIST ID 2 3"))] == ["config|get", "get"]
 
 
 def test_unblock_ends_the_wait_of_a_client() -> None:
     server = FakeServer()
-    server.blocked[2] = None
+    reply = server.replica_waits.wait(server.clients[1], 2, 0, int)
     assert server.run(b"CLIENT UNBLOCK 3") == 0
     assert server.run(b"CLIENT UNBLOCK 2 error") == 1
-    assert str(server.blocked[2]) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
+    assert str(reply.reply) == "UNBLOCKED client unblocked via CLIENT UNBLOCK"
+    reply = server.replica_waits.wait(server.clients[1], 2, 0, int)
     assert server.run(b"CLIENT UNBLOCK 2") == 1
-    assert server.blocked[2] is None
+    assert reply.reply == 1  # As after a timeout.
 
 
 def test_pause_takes_milliseconds_and_a_mode() -> None:
     server = FakeServer()
-    assert server.run(b"CLIENT PAUSE 1500") is OK
+    check = server.pause.check(server.caller, server.table.check)
     assert server.run(b"CLIENT PAUSE 10 write") is OK
-    assert server.pause.begun == [(1.5, True), (0.01, False)]
+    assert (check([b"GET", b"a"]).name, check([b"DEL", b"a"]).name) == (b"GET", HELD)
+    assert server.run(b"CLIENT PAUSE 1500") is OK
+    assert check([b"GET", b"a"]).name == HELD
+    assert [timer.when() for timer in server.timers.handles] == [0.01, 1.5]
     assert server.run(b"CLIENT UNPAUSE") is OK
-    assert server.pause.ended == 1
+    assert not server.pause.active
 
 
 def test_reply_modes() -> None:

@@ -192,7 +192,7 @@ def test_a_setting_that_cannot_change_says_why(words: bytes, reason: str) -> Non
     refusal = f"-ERR CONFIG SET failed (possibly related to argument '{name.decode()}') - {reason}\r\n"
     assert server.wire(b"CONFIG SET timeout 7 " + words) == refusal.encode()
     assert server.wire(b"CONFIG GET " + name) == before
-    assert server.node_config.client.idle_timeout_s == 60
+    assert server.config.client.idle_timeout_s == 60
 
 
 def test_a_change_that_the_cluster_refuses_changes_no_setting_of_the_node() -> None:

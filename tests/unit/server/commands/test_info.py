@@ -130,8 +130,10 @@ def test_the_memory_of_lua() -> None:
 
 def test_rates_are_those_of_the_last_second() -> None:
     server = FakeServer()
-    server.lately.counted = Counters(commands=300, input_bytes=4096, output_bytes=1024, peer_input_bytes=512)
-    server.lately.seconds = 2.0
+    server.stats.rates.counted = Counters(
+        commands=300, input_bytes=4096, output_bytes=1024, peer_input_bytes=512
+    )
+    server.stats.rates.seconds = 2.0
     stats = sections_of(server.run(b"INFO stats"))["Stats"]
     assert stats["instantaneous_ops_per_sec"] == "150"
     assert (stats["instantaneous_input_kbps"], stats["instantaneous_output_kbps"]) == ("2.00", "0.50")
@@ -152,7 +154,7 @@ def test_scripts_and_functions_are_counted() -> None:
 def test_a_node_that_replays_its_log_is_loading() -> None:
     server = FakeServer()
     assert sections_of(server.run(b"INFO persistence"))["Persistence"]["loading"] == "0"
-    server.status = replace(STATUS, state=NodeState.LOADING)
+    server.stats.status = replace(STATUS, state=NodeState.LOADING)
     assert sections_of(server.run(b"INFO persistence"))["Persistence"]["loading"] == "1"
 
 

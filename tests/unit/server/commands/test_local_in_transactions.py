@@ -8,8 +8,7 @@ from respraft.resp.replies import OK
 from respraft.server.clients.multi import Transaction
 from respraft.server.commands.multi import LOCAL_REPLY_BYTES_MAX
 from respraft.server.commands.views import Ask, LocalReply
-from respraft.server.stats.slowlog import SlowLog
-from tests.unit.server.commands.fakes import CONFIG, FakeServer
+from tests.unit.server.commands.fakes import FakeServer
 
 
 def run_transaction(server: FakeServer, *lines: bytes) -> LocalReply:
@@ -30,8 +29,8 @@ def test_a_refused_command_leaves_the_other_replies() -> None:
 
 
 def test_other_clients_have_turns_between_slow_commands() -> None:
-    meter = Meter(count(0.0).__next__)  # Each command takes seconds.
-    server = FakeServer(slow_log=SlowLog(meter, lambda: CONFIG.client, lambda: 0.0, lambda _call: None))
+    server = FakeServer()
+    server.stats.meter = Meter(count(0.0).__next__)  # Each command takes seconds.
     asked = run_transaction(server, b"SELECT 1", b"SELECT 2")
     assert isinstance(asked, Ask) and asked.awaited is not None
     assert (server.caller.database, asked.awaited.resolved) == (1, False)

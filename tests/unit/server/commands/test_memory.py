@@ -16,6 +16,6 @@ def test_doctor_finds_clients_that_do_not_read() -> None:
     server = FakeServer()
     reply = server.run(b"MEMORY DOCTOR")
     assert isinstance(reply, Verbatim) and reply.text.endswith(b"No problem was found.")
-    server.connections[1].output_bytes = server.node_config.client.output_buffer_bytes_max
+    server.clients[1].output_bytes = server.config.client.output_buffer_bytes_max
     reply = server.run(b"MEMORY DOCTOR")
     assert isinstance(reply, Verbatim) and b"read their replies too slowly" in reply.text

@@ -12,7 +12,9 @@ def test_save_answers_when_the_state_is_on_disk() -> None:
     server = FakeServer()
     reply = server.run(b"SAVE")
     assert isinstance(reply, Deferred)
-    assert server.flushes == [reply]
+    assert not reply.resolved and server.persistence.saves_in_progress == 1
+    server.flushes.pop()()
+    assert reply.reply is OK and server.persistence.saves_in_progress == 0
 
 
 @pytest.mark.parametrize(
@@ -30,7 +32,7 @@ def test_a_save_in_the_background_answers_at_once(line: bytes, text: str) -> Non
 
 
 def test_lastsave_is_the_time_of_the_last_save() -> None:
-    assert FakeServer(last_save_s=1234).run(b"LASTSAVE") == 1234
+    assert FakeServer().run(b"LASTSAVE") == 1_700_000_000
 
 
 @pytest.mark.parametrize("options", [b"", b"NOSAVE", b"save now FORCE"])
@@ -58,7 +60,8 @@ def test_wrong_options_do_nothing(line: bytes, error: str) -> None:
 
 
 def test_a_server_inside_another_program_does_not_stop_that_program() -> None:
-    server = FakeServer(is_embedded=True)
+    server = FakeServer()
+    server.stop = None
     assert str(server.run(b"SHUTDOWN")).startswith("ERR this node is a part of another program")
 
 

@@ -96,7 +96,7 @@ def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
 def test_transfer_leader(line: bytes, to: int) -> None:
     server = FakeServer()
     assert server.run(line) is OK
-    assert server.handed_to == [to]
+    assert server.cluster.asked == [("transfer", to)]
 
 
 @pytest.mark.parametrize(
@@ -119,14 +119,16 @@ def test_transfer_leader(line: bytes, to: int) -> None:
 def test_transfer_leader_refused(line: bytes, error: bytes) -> None:
     server = FakeServer()
     assert server.wire(line) == error
-    assert not server.handed_to
+    assert not server.cluster.asked
 
 
 @pytest.mark.parametrize("line", [b"RAFT.SNAPSHOT NOW", b"raft snapshot now"])
 def test_snapshot_now_replies_when_it_is_done(line: bytes) -> None:
     server = FakeServer()
     reply = server.run(line)
-    assert [reply] == server.flushes
+    assert not reply.resolved
+    server.flushes.pop()()
+    assert reply.reply is OK
 
 
 @pytest.mark.parametrize("line", [b"RAFT.SNAPSHOT LIST", b"RAFT SNAPSHOT list"])

@@ -1,18 +1,19 @@
 """The connection of a client, with a fake socket and a fake server: groups, order and limits."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, cast
 
 import pytest
 
 from respraft.config import ClientConfig
 from respraft.engine.acl import User
-from respraft.engine.definition import Definition
+from respraft.engine.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.scripting import WRITES
-from respraft.net.limited_log import LimitedLog
+from respraft.engine.table import CommandTable
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.command_group import CommandGroup
@@ -20,9 +21,7 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.resp.requests import RequestLimits
-from respraft.server.clients.auth import Gate
 from respraft.server.clients.multi import Transaction
-from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import Tracking
 from respraft.server.commands.table import COMMANDS
 from respraft.server.commands.views import NO_REPLY, Ask, LocalReply
@@ -35,22 +34,16 @@ from respraft.server.connections.pipeline import (
     UNIFORM_MAX,
 )
 from respraft.server.runtime.deferred import Deferred
-from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error
 from respraft.server.runtime.scheduler import (
     IN_FLIGHT_COMMANDS_MAX,
     PASS_STEPS_MAX,
     STEPS_A_SECOND,
-    Scheduler,
 )
-from respraft.server.stats.errorstats import ErrorCounts
 from tests.unit.server.commands.fakes import (
-    FakeTimers,
-    make_accounts,
-    make_history,
-    make_slow_log,
+    CONFIG,
+    FakeServer,
     make_subscriptions,
-    make_tracking,
 )
 
 LIMITS = RequestLimits(
@@ -93,41 +86,51 @@ class FakeTransport:
         self.closed = self.closed or "aborted"
 
 
-class FakeOwner:
-    """A server that keeps the groups. The tests answer them."""
+def run_local(owner: "FakeOwner", client: ClientConnection, args: Command) -> LocalReply:
+    if args[:2] == [b"CLIENT", b"REPLY"]:
+        client.reply_mode = args[2].decode().lower()
+        return OK if client.reply_mode == "on" else NO_REPLY
+    if args[0] == b"QUIT":
+        client.close_after_reply()
+    if args[0] == b"INFO":
+        owner.clock_s += INFO_S
+    if args[0] == b"RAFT.LEADER":
+        return owner.deferred
+    if args[0] == b"RAFT.WATCH":
+        return Ask(too_old)
+    if args[0] == b"ACL":
+        return Ask(lambda _replies: owner.deferred, writes=[args])
+    return b" ".join(args)
 
-    client_config = ClientConfig(
-        listen="127.0.0.1:7001", bulk_bytes_max=1 << 20, query_buffer_bytes_max=2 << 20
-    )
-    table = COMMANDS
-    now_ms = 5.0
+
+def faked(definition: Definition) -> Definition:
+    if definition.kind is Kind.ANYWHERE:
+        return replace(definition, function=lambda _context, args: b" ".join(args))
+    if definition.kind is not Kind.LOCAL:
+        return definition
+    subcommands = {name: faked(each) for name, each in definition.subcommands.items()}
+    return replace(definition, function=run_local, subcommands=subcommands)
+
+
+TABLE = CommandTable(map(faked, COMMANDS.commands))
+CLIENT_CONFIG = ClientConfig(listen="127.0.0.1:7001", bulk_bytes_max=1 << 20, query_buffer_bytes_max=2 << 20)
+
+
+class FakeOwner(FakeServer):
+    """Server and registry. It keeps the groups for the tests to answer. Local commands return their text."""
 
     def __init__(self) -> None:
-        self.effects = EffectQueue(want=lambda _kinds: None, call_soon=self.call_soon)
-        self.subscriptions = make_subscriptions()
-        self.tracking = make_tracking()
-        self.history = make_history()
-        self.pause = Pause(FakeTimers(), lambda: None)
+        super().__init__(config=replace(CONFIG, client=CLIENT_CONFIG), table=TABLE)
+        self.replica_waits = self
         self.held_bytes = 0
         self.readers: list[bytes] = []
         self.relieved = 0
-        self.accounts = make_accounts()
-        self.errors = ErrorCounts()
-        self.slow_log = make_slow_log()
-        self.gate = Gate(self.client_config, self.table, self.accounts)
-        self.limited_log = LimitedLog(lambda: 0.0)
         self.groups: list[tuple[list[Command], list[tuple[int, Command]]]] = []
         self.refusal: Refusal | None = None
         self.full = False
         self.is_congested = False
         self.sizes: list[int] = []
-        self.soon: list[Callable[[], None]] = []
-        self.clock_s = 0.0
-        self.turns = Scheduler(self.call_soon, lambda: self.clock_s)
         self.deferred = Deferred()  # The reply to RAFT.LEADER.
-
-    def call_soon(self, callback: Callable[[], None]) -> None:
-        self.soon.append(callback)
 
     def answer_soon(self, answer: Answer) -> None:
         self.soon.append(lambda: answer.client.answer(answer))
@@ -140,24 +143,6 @@ class FakeOwner:
             self.groups.append((group.writes, group.reads))
             self.sizes.append(group.request_bytes)
         return self.refusal
-
-    def execute_local(
-        self, client: ClientConnection, args: Command, _definition: Definition | None = None
-    ) -> LocalReply:
-        if args[:2] == [b"CLIENT", b"REPLY"]:
-            client.reply_mode = args[2].decode().lower()
-            return OK if client.reply_mode == "on" else NO_REPLY
-        if args[0] == b"QUIT":
-            client.close_after_reply()
-        if args[0] == b"INFO":
-            self.clock_s += INFO_S
-        if args[0] == b"RAFT.LEADER":
-            return self.deferred
-        if args[0] == b"RAFT.WATCH":
-            return Ask(too_old)
-        if args[0] == b"ACL":
-            return Ask(lambda _replies: self.deferred, writes=[args])
-        return b" ".join(args)
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
@@ -190,7 +175,7 @@ class FakeOwner:
             callback()
 
 
-UNREAD_BYTES_MAX = FakeOwner.client_config.output_buffer_bytes_max
+UNREAD_BYTES_MAX = CLIENT_CONFIG.output_buffer_bytes_max
 
 
 class Idle:
@@ -207,7 +192,7 @@ class Peer:
         self.owner = owner or FakeOwner()
         self.owner.full = full
         self.transport = FakeTransport()
-        self.connection = ClientConnection(self.owner, 1, LIMITS)
+        self.connection = ClientConnection(self.owner, self.owner, 1, LIMITS)
         self.connection.connection_made(cast(asyncio.BaseTransport, self.transport))
 
     def send(self, *lines: str) -> None:
@@ -478,7 +463,7 @@ def test_the_size_of_a_large_command_is_not_shared_with_small_ones(peer: Peer) -
 def test_local_and_refused_commands_take_turns(peer: Peer) -> None:
     other = Peer(owner=peer.owner)
     for line in ("TIME", "nosuch"):
-        peer.owner.turns.add(Idle())
+        peer.owner.scheduler.add(Idle())
         peer.send(*[line] * 1000)
         other.send(*[line] * 1000)
         counts = []
@@ -686,7 +671,7 @@ GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
 
 
 def test_a_large_input_is_parsed_in_pieces_while_others_wait(peer: Peer) -> None:
-    peer.owner.turns.add(Idle())
+    peer.owner.scheduler.add(Idle())
     peer.connection.data_received(GET * 10_000)
     assert peer.owner.groups == [] and not peer.transport.reading
     peer.owner.next_pass()
@@ -708,7 +693,7 @@ def test_a_client_with_few_commands_does_not_wait_for_clients_with_many() -> Non
 def test_clients_with_many_commands_take_turns() -> None:
     """Each client gets one turn before one gets another."""
     owner = FakeOwner()
-    owner.turns.add(Idle())
+    owner.scheduler.add(Idle())
     peers = [Peer(owner=owner) for _ in range(3)]
     for number, peer in enumerate(peers):
         peer.send(*[f"ECHO {number}"] * 1000, "TIME")
@@ -723,7 +708,7 @@ def test_clients_with_many_commands_take_turns() -> None:
 def test_a_pass_ends_when_enough_is_parsed() -> None:
     """This also applies to input without commands."""
     owner = FakeOwner()
-    owner.turns.add(Idle())
+    owner.scheduler.add(Idle())
     peers = [Peer(owner=owner) for _ in range(100)]
     for peer in peers:
         peer.connection.data_received(b" \n" * 40_000)
@@ -737,14 +722,14 @@ def test_a_pass_ends_when_enough_is_parsed() -> None:
 
 def test_clients_with_many_commands_wait_while_many_are_in_flight() -> None:
     owner = FakeOwner()
-    owner.turns.submitted(IN_FLIGHT_COMMANDS_MAX)
+    owner.scheduler.submitted(IN_FLIGHT_COMMANDS_MAX)
     greedy, modest = Peer(owner=owner), Peer(owner=owner)
     greedy.connection.data_received(GET * 5000)
     modest.send("GET mine")
     assert owner.groups == [([], [(0, [b"GET", b"mine"])])]
     owner.next_pass()
     assert len(owner.groups) == 1
-    owner.turns.answered(IN_FLIGHT_COMMANDS_MAX)
+    owner.scheduler.answered(IN_FLIGHT_COMMANDS_MAX)
     owner.next_pass()
     assert len(owner.groups) == 2
 
@@ -772,7 +757,7 @@ def test_the_server_is_told_when_clients_use_too_much_memory(peer: Peer) -> None
 
 def test_a_large_value_is_not_cut_into_small_pieces(peer: Peer) -> None:
     peer.connection.data_received(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$900000\r\n")
-    peer.owner.turns.add(Idle())
+    peer.owner.scheduler.add(Idle())
     for _ in range(9):
         peer.connection.data_received(b"x" * 100_000)
     peer.connection.data_received(b"\r\n")
@@ -814,7 +799,7 @@ def test_other_nodes_hear_of_a_subscription_before_the_client_has_its_reply(peer
     subscriptions = peer.owner.subscriptions = make_subscriptions(
         lambda _to, _data: written.append(peer.take())
     )
-    subscriptions.neighbours.link_up(2)
+    subscriptions.remote.link_up(2)
     subscriptions.subscribe(peer.connection, subscriptions.channels, b"news")
     peer.send("SUBSCRIBE news")
     assert written == [b""] and peer.take()

@@ -14,7 +14,7 @@ from respraft.server.pubsub import subscriptions as module
 from respraft.server.pubsub.subscriptions import Subscriptions
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
-from tests.unit.server.commands.fakes import FakeClient, FakeServer, make_slow_readers
+from tests.unit.server.commands.fakes import FakeClient, FakeServer, make_output_limits
 
 
 @pytest.fixture(autouse=True)
@@ -42,8 +42,8 @@ def make_subscriptions(steps: list[Callable[[], None]], inherited_index: int = 0
         EffectQueue(
             want=lambda _kinds: None, call_soon=lambda _call: None, inherited_index=lambda: inherited_index
         ),
-        make_slow_readers(),
-        tell=lambda _peer, _data: None,
+        make_output_limits(),
+        send=lambda _peer, _data: None,
         call_soon=steps.append,
         when_used=lambda _used: None,
         warn=lambda _text: None,
@@ -175,7 +175,7 @@ def test_a_long_list_of_channels_is_made_in_portions() -> None:
     server = FakeServer()
     names = [b"channel:%d" % number for number in range(2 * module.NAMES_AT_ONCE)]
     for name in names:
-        server.subscriptions.subscribe(server.connections[0], server.subscriptions.channels, name)
+        server.subscriptions.subscribe(server.clients[0], server.subscriptions.channels, name)
     replies = [server.run(b"PUBSUB CHANNELS"), server.run(b"PUBSUB CHANNELS *:7")]
     assert server.run_turns() > 1
     found = [encode(reply.reply, RESP2) for reply in replies if isinstance(reply, Deferred)]
@@ -188,7 +188,7 @@ def test_a_long_list_of_channels_is_made_in_portions() -> None:
 def test_a_client_ends_many_subscriptions_in_portions(command: bytes) -> None:
     server = FakeServer()
     client = Listener(1)
-    server.connections[0] = client
+    server.clients[0] = client
     for number in range(2 * module.NAMES_AT_ONCE + 1):
         server.subscriptions.subscribe(client, server.subscriptions.channels, b"%d" % number)
     reply = server.run(command)
@@ -207,7 +207,7 @@ def test_a_client_ends_many_subscriptions_in_portions(command: bytes) -> None:
 def test_a_client_that_connects_again_subscribes_to_all_its_channels_at_once() -> None:
     server = FakeServer()
     client = Listener(1)
-    server.connections[0] = client
+    server.clients[0] = client
     names = [b"%d" % number for number in range(2 * module.NAMES_AT_ONCE + 1)]
     channels = server.subscriptions.channels
     for command, left in ((b"SUBSCRIBE", len(names)), (b"UNSUBSCRIBE", 0)):
@@ -226,7 +226,7 @@ def test_a_client_that_connects_again_subscribes_to_all_its_channels_at_once() -
 def test_many_subscriptions_end_with_the_connection() -> None:
     server = FakeServer()
     client = Listener(1)
-    server.connections[0] = client
+    server.clients[0] = client
     server.run_words([b"SUBSCRIBE", *[b"%d" % number for number in range(2 * module.NAMES_AT_ONCE)]])
     client.connected = False
     server.run_turns()

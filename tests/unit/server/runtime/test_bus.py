@@ -15,20 +15,20 @@ from respraft.server.pubsub.remote_subscribers import (
     Name,
     RemoteSubscribers,
 )
-from respraft.server.runtime.bus import Bus
+from respraft.server.runtime.bus import Bus, Topic
 
 
 def pair(names: list[Name]) -> tuple[RemoteSubscribers, list[bytes]]:
     """Return what node 2 knows of a node with subscribers to these names, and the notices that it got."""
     notices: list[bytes] = []
     sender = RemoteSubscribers(
-        tell=lambda _to, data: notices.append(data),
+        send=lambda _to, data: notices.append(data),
         count=lambda *_: 1,
         names=lambda: iter(names),
         call_soon=lambda call: call(),
     )
     receiver = RemoteSubscribers(
-        tell=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
+        send=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
     sender.link_up(2)
     for data in notices:
@@ -38,16 +38,19 @@ def pair(names: list[Name]) -> tuple[RemoteSubscribers, list[bytes]]:
 
 def test_a_notice_gets_to_the_same_part_of_the_other_server() -> None:
     sent: list[tuple[NodeId, bytes]] = []
-    notices = Bus(lambda to, data: sent.append((to, data)))
+    bus = Bus(lambda to, data: sent.append((to, data)))
     own = RemoteSubscribers(
-        tell=notices.sender(b"s"), count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
+        send=bus.sender(Topic.SUBSCRIBERS),
+        count=lambda *_: 0,
+        names=lambda: iter([]),
+        call_soon=lambda _: None,
     )
-    notices.receive(b"s", own)
-    notices.sender(b"s")(2, b"\x90")
+    bus.receive(Topic.SUBSCRIBERS, own)
+    bus.sender(Topic.SUBSCRIBERS)(2, b"\x90")
     assert sent == [(2, b"s\x90")]
-    notices.on_bus_message(2, sent[0][1])
+    bus.on_bus_message(2, sent[0][1])
     with pytest.raises(ValueError, match="truncated"):
-        notices.on_bus_message(2, b"s")
+        bus.on_bus_message(2, b"s")
 
 
 def test_a_notice_of_a_newer_release_is_ignored() -> None:
@@ -55,24 +58,24 @@ def test_a_notice_of_a_newer_release_is_ignored() -> None:
 
 
 def test_patterns_are_known_as_long_as_a_node_has_subscribers() -> None:
-    neighbours = RemoteSubscribers(
-        tell=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
+    remote = RemoteSubscribers(
+        send=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
 
     def tell(sender: NodeId, *changes: tuple[int, bytes, int]) -> None:
-        neighbours.on_bus_message(sender, msgspec.msgpack.encode(changes))
+        remote.on_bus_message(sender, msgspec.msgpack.encode(changes))
 
     for peer in (2, 3):
-        neighbours.link_up(peer)
+        remote.link_up(peer)
         tell(peer, (PATTERN, b"a*", 1), (PATTERN, b"b*", 1), (PATTERN, b"c*", 1), (CHANNEL, b"a", 1))
-    assert neighbours.receivers(b"a") == 4
+    assert remote.receivers(b"a") == 4
     tell(2, (PATTERN, b"a*", 0), (PATTERN, b"b*", 0), (CHANNEL, b"a", 0))
     tell(3, (PATTERN, b"b*", 0))
-    assert (set(neighbours.names(PATTERN)), neighbours.receivers(b"a")) == ({b"a*", b"c*"}, 2)
-    neighbours.link_down(3)
-    assert set(neighbours.names(PATTERN)) == {b"c*"}
-    neighbours.link_up(2)
-    assert set(neighbours.names(PATTERN)) == set()
+    assert (set(remote.names(PATTERN)), remote.receivers(b"a")) == ({b"a*", b"c*"}, 2)
+    remote.link_down(3)
+    assert set(remote.names(PATTERN)) == {b"c*"}
+    remote.link_up(2)
+    assert set(remote.names(PATTERN)) == set()
 
 
 def test_long_names_are_told_in_several_notices() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.server.commands.table import COMMANDS
 from respraft.server.stats.monitor import SHOWN_BYTES_MAX, Monitors
-from tests.unit.server.commands.fakes import CONFIG, make_slow_readers
+from tests.unit.server.commands.fakes import CONFIG, make_output_limits
 
 
 @dataclass(eq=False)
@@ -29,7 +29,7 @@ def make_monitors(used: list[bool] | None = None) -> Monitors:
     changes: list[bool] = [] if used is None else used
     monitors = Monitors(
         COMMANDS,
-        make_slow_readers(),
+        make_output_limits(),
         time_s=lambda: 12.5,
         when_used=lambda: changes.append(bool(monitors)),
     )

@@ -1,0 +1,50 @@
+"""The one entry of local commands. They run on one node, on a connection or on the server, outside the log.
+
+A connection calls `execute` when all its earlier commands are answered. So local commands keep their place in
+the order of the client's commands. For example, SELECT applies to later commands only.
+
+A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
+"""
+
+from respraft.engine.definition import Args, Definition, Kind
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.resp.errors import ReplyError
+from respraft.server.clients.multi import HELD
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
+
+
+def execute(server: ServerView, client: ClientView, args: Args, definition: Definition) -> LocalReply:
+    """Run a local or a blocking command. Return its reply, or the object that the reply will come from.
+
+    Errors are returned, not raised. Encode the reply with the value that `client.protocol` has after this
+    call, because HELLO may change it.
+    """
+    stats = server.stats
+    stats.local_commands += 1
+    if definition.waits is not None:
+        try:
+            return server.blocked.wait(client, client.database, definition, args)
+        except ReplyError as error:
+            return error.caught()
+    function = definition.function
+    assert function is not None, "a command that only has subcommands is refused by its number of words"
+    start_s = stats.meter.clock_s()
+    try:
+        reply: LocalReply = (
+            function(None, args) if definition.kind is Kind.ANYWHERE else function(server, client, args)
+        )
+    except ReplyError as error:
+        reply = error.caught()
+    if not _runs_later(definition, reply):
+        stats.slow_log.count_local(client, definition, args, start_s)
+        stats.meter.count_failure(definition, reply)
+    return reply
+
+
+def _runs_later(definition: Definition, reply: LocalReply) -> bool:
+    """Tell whether a command is counted later: after a pause, or when the keyspace runs it."""
+    if not isinstance(reply, Ask):
+        return definition.name == HELD
+    return definition.name == TRANSACTION or any(
+        b"|".join(args[:2]) == definition.name for args in reply.writes
+    )

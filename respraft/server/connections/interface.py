@@ -1,0 +1,62 @@
+"""What a connection needs from the server and from the registry of connections."""
+
+from collections.abc import Callable
+from typing import Protocol
+
+from respraft.net.limited_log import LimitedLog
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.state_machine import Command
+from respraft.resp.errors import ReplyError
+from respraft.server.clients.gate import Gate
+from respraft.server.commands.views import ServerView
+from respraft.server.runtime.output_limits import OutputLimits
+from respraft.server.runtime.scheduler import Scheduler
+
+
+class Owner(ServerView, Protocol):
+    """The server (`server/server.py`)."""
+
+    gate: Gate
+    limited_log: LimitedLog
+    output_limits: OutputLimits
+    scheduler: Scheduler
+
+    @property
+    def may_only_read(self) -> Callable[[Command], bool]:
+        """Tells whether a script should be tried without a log entry."""
+        ...
+
+    def submit(self, group: CommandGroup) -> Refusal | None: ...
+
+    def refusal_error(self, refusal: Refusal) -> ReplyError: ...
+
+
+class Registry(Protocol):
+    """All connections (`registry.py`)."""
+
+    held_bytes: int
+    """Memory that all clients use. Each client updates it when its own share changes."""
+
+    def connected(self, client: Client) -> bool: ...
+
+    def authenticated(self, client: Client) -> None: ...
+
+    def disconnected(self, client: Client) -> None: ...
+
+    def congested(self, client: Client) -> bool: ...
+
+    def answer_soon(self, answer: Answer) -> None: ...
+
+    def relieve(self) -> None: ...
+
+
+class ReplicaView(Protocol):
+    """What the registry needs from the replica."""
+
+    @property
+    def congested(self) -> bool: ...
+
+    def client_gone(self, client: Client) -> None: ...
+
+    def withdraw(self, client: Client) -> bool: ...

@@ -1,0 +1,35 @@
+"""Flushes of the state that the server asks for: SAVE, RAFT.SNAPSHOT NOW and changes of the ACL."""
+
+from typing import Any
+
+from respraft.node.node import ConsensusNode
+from respraft.resp.replies import OK
+from respraft.server.runtime.deferred import Deferred
+
+
+class Persistence:
+    def __init__(self, node: ConsensusNode[Any]) -> None:
+        self._node = node
+        self.saves_in_progress = 0
+
+    @property
+    def last_save_s(self) -> int:
+        """When the state was last flushed, or the process began, in Unix seconds."""
+        return self._node.states.flushed_s
+
+    def save(self) -> Deferred:
+        """Flush the state and compact the log. The reply is OK when that is done."""
+        reply = Deferred()
+
+        def done() -> None:
+            self.saves_in_progress -= 1
+            reply.resolve(OK)
+
+        self.saves_in_progress += 1
+        self._node.compact(done)
+        return reply
+
+    def flush_soon(self) -> None:
+        """Flush the state without waiting for it, and compact no more of the log than usual."""
+        self._node.replica.snapshots.want_flush(cut_all=False)
+        self._node.driver.wake()

@@ -1,0 +1,132 @@
+"""`Stats` is where INFO, RAFT.STATUS and the metrics get the figures of a node."""
+
+import secrets
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any
+
+from respraft.config import ClientConfig
+from respraft.engine.command_stats import Meter
+from respraft.engine.scripting import ScriptUsage
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.node.node import ConsensusNode
+from respraft.server.stats.errorstats import ErrorCounts
+from respraft.server.stats.events import EventLog
+from respraft.server.stats.memory import resident_bytes
+from respraft.server.stats.rates import Rates
+from respraft.server.stats.slowlog import SlowLog
+from respraft.server.stats.status import (
+    Counters,
+    DatabaseSize,
+    NodeStatus,
+    SnapshotStatus,
+    node_status,
+    size_of,
+)
+
+
+class Stats:
+    def __init__(
+        self,
+        node: ConsensusNode[Any],
+        keyspace: KeyspaceMachine | None,
+        *,
+        config: Callable[[], ClientConfig],
+        client_totals: Callable[[], Counters],
+        events: EventLog,
+        call_soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        """Begin to count.
+
+        Args:
+            node: This node.
+            keyspace: Its state machine, if that is a keyspace.
+            config: Returns the present limits of SLOWLOG and LATENCY.
+            client_totals: Returns the counters of all connections since the start.
+            events: Gets what this process logs.
+            call_soon: Runs a function after the current turn.
+        """
+        self._node = node
+        self._keyspace = keyspace
+        self._client_totals = client_totals
+        self._started_s = time.monotonic()
+        self._reset_at = self.totals()
+        self.run_id = secrets.token_hex(20)
+        self.startup_bytes = resident_bytes()
+        self.local_commands = 0
+        self.meter = keyspace.meter if keyspace else Meter(time.perf_counter)
+        self.slow_log = SlowLog(self.meter, config, time.time, call_soon)
+        self.errors = ErrorCounts()
+        self.events = events
+        self.rates = Rates(self.totals, time.monotonic)
+        self.data_differs: Callable[[], bool] = lambda: False
+        """Tells whether the nodes have different data, and no majority has the same."""
+
+    def uptime_s(self) -> float:
+        return time.monotonic() - self._started_s
+
+    def wall_ms(self) -> int:
+        """Return the Unix time of this node's clock, or the log's time if that is later."""
+        return max(self._node.replica.log_time_ms, time.time_ns() // 1_000_000)
+
+    def raft_status(self) -> NodeStatus:
+        """Return the state of this node, and of the cluster as this node sees it."""
+        return node_status(
+            self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
+        )
+
+    def snapshots(self) -> list[SnapshotStatus]:
+        """Return the states on this node's disk."""
+        states, durable = self._node.states, self._node.replica.status().durable
+        return [
+            SnapshotStatus(
+                number=states.number,
+                index=durable.index,
+                term=durable.term,
+                time_ms=durable.time_ms,
+                size_bytes=size_of(states.path),
+                sent_to=states.sending,
+            )
+        ]
+
+    def unloadable_items(self) -> int:
+        """Return how many stored users, settings and function libraries this node cannot load."""
+        return self._keyspace.unloadable_items() if self._keyspace else 0
+
+    def database_sizes(self) -> Mapping[int, DatabaseSize]:
+        """Return the databases that are not empty."""
+        sizes = self._keyspace.sizes() if self._keyspace else {}
+        return {number: DatabaseSize(keys=keys, expires=expires) for number, (keys, expires) in sizes.items()}
+
+    def script_usage(self) -> ScriptUsage:
+        """Return how many scripts and functions there are, and their memory."""
+        return self._keyspace.script_usage() if self._keyspace else ScriptUsage(0, 0, 0, 0)
+
+    def totals(self) -> Counters:
+        """Return the counters since the start of the process."""
+        peers, keyspace = self._node.network.status().values(), self._keyspace
+        totals = replace(
+            self._client_totals(),
+            peer_input_bytes=sum(peer.bytes_received for peer in peers),
+            peer_output_bytes=sum(peer.bytes_sent for peer in peers),
+        )
+        if keyspace is None:
+            return totals
+        return replace(
+            totals,
+            expired_keys=keyspace.expired_keys,
+            evicted_bytes=keyspace.evicted_bytes,
+            hits=keyspace.meter.lookups.hits,
+            misses=keyspace.meter.lookups.misses,
+        )
+
+    def counters(self) -> Counters:
+        """Return the counters since the last CONFIG RESETSTAT."""
+        return self.totals().since(self._reset_at)
+
+    def reset(self) -> None:
+        """Carry out CONFIG RESETSTAT."""
+        self._reset_at = self.totals()
+        self.meter.reset()
+        self.errors.reset()
