@@ -30,7 +30,7 @@ from respraft.engine.documentation import PUBLISHED_PATH, group, summary, syntax
 from respraft.engine.multi import COMMANDS_MAX
 from respraft.keyspace.budget import TOUCHED_PER_HELD
 from respraft.server.clients.blocking import KEYS_MAX
-from respraft.server.clients.multi import WATCHED_MAX, WORDS_MAX
+from respraft.server.clients.multi import ARGUMENTS_MAX, WATCHED_MAX
 from respraft.server.clients.tracking import PREFIXES_MAX
 from respraft.server.commands.table import COMMANDS
 from respraft.server.pubsub.patterns import CHANNEL_BYTES_MAX
@@ -104,7 +104,7 @@ GETKEYSINSLOT look at all keys in portions, as SCAN does. They may miss keys tha
 All commands of a transaction share these limits, and so do all commands of a script. In both, a slow command
 counts as more elements than it uses. A transaction can use {TRANSACTION_WORK_MAX:,} elements. So it can have
 {COMMANDS_MAX:,} commands such as SET or HSET, but only 60,000 LPUSH, or 40,000 ZADD. It can have
-{WORDS_MAX:,} arguments and 64 MiB in total.
+{ARGUMENTS_MAX:,} arguments and 64 MiB in total.
 
 A command, transaction or script can write {COMMAND_BYTES_MAX >> 20} MiB of elements, and its reply can be as
 long. One command can keep as much in memory, and copy or search {TOUCHED_PER_HELD} times as much. If it needs

@@ -26,7 +26,7 @@ from respraft.engine.command_stats import Meter
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
-from respraft.monitoring.collector import Figures
+from respraft.monitoring.collector import Collector
 from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
 from respraft.node.fatal import start_status, storage_advice
@@ -176,9 +176,9 @@ async def _start(
         )
         saving = asyncio.create_task(backups.run())
         undo.callback(saving.cancel)
-    figures = Figures(server)
-    metrics.before_render.append(figures.update)
-    node.watch = figures.collect
+    collector = Collector(server)
+    metrics.before_render.append(collector.update)
+    node.watch = collector.collect
     record = undo.enter_context(supervision.shared(node.machine.activity, config.node.data_dir))
     if config.node.watchdog_s:
         undo.enter_context(supervision.watched(record, config.node.watchdog_s))

@@ -1,4 +1,4 @@
-"""Makes a user's machine fit for the replica, which expects more of its machine (`replica/state_machine.py`).
+"""Adapts a user's state machine to the stricter contract of the replica (`replica/state_machine.py`).
 
 * **Durability.** The state store contains a snapshot, and the Raft log contains the later commands. The node
   writes a snapshot at each flush, and when the commands since the last snapshot take as much space as that

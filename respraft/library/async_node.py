@@ -235,7 +235,7 @@ class AsyncNode:
 
         Start new members first. In their configuration, `members` is empty and `join` names the present
         members. They receive the log, and become voters when they have caught up. Until then the old members
-        vote. Members that are not in the new list leave the cluster for ever. Never use their ids again.
+        vote. Members that are not in the new list leave the cluster forever. Never use their ids again.
 
         A node without a cluster founds one with the nodes in the list, if the list contains the node itself.
 

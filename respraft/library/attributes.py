@@ -1,4 +1,4 @@
-"""Which attributes of a machine are its state, and what the default snapshot has of them.
+"""Which attributes of a state machine are its state, and what the default snapshot has of them.
 
 * **Attributes of the object** are state. They must be plain (`values.py`).
 * **Slots** are state, unless they hold a foreign object such as a lock.

@@ -1,4 +1,4 @@
-"""Turns a method of a machine into a Redis command, which any Redis client can call.
+"""Turns a method of a state machine into a Redis command, which any Redis client can call.
 
     class Leaderboard(respraft.Machine):
         @respraft.command("BOARD.ADD", arity=4, kind="write", keys=1)
@@ -6,7 +6,7 @@
             \"\"\"Give a player points. Return the new total.\"\"\"
 
 The command gets an entry in the server's command table (`engine/definition.py`). So COMMAND, COMMAND DOCS
-and the check of the number of arguments work as for every other command.
+and the check of the number of arguments work as forevery other command.
 """
 
 import inspect
@@ -52,20 +52,20 @@ class OwnCommand:
         Args:
             machine: An object of the class with the method.
             context: The first argument of the method.
-            args: The words of the command, beginning with its name. Their number fits the arity.
+            args: The arguments of the command, beginning with its name. Their number fits the arity.
 
         Raises:
             CommandError: An argument has the wrong type, or the method refuses the command.
             Exception: The method raised it, or Redis clients cannot receive its return value.
         """
-        words = args[1:]
+        given = args[1:]
         parsers = self.parsers
-        if len(words) > len(parsers):
+        if len(given) > len(parsers):
             if self.rest is None:
                 raise _refusal(wrong_arity(self.spec.full_name))
-            parsers += (self.rest,) * (len(words) - len(parsers))
+            parsers += (self.rest,) * (len(given) - len(parsers))
         try:
-            values = [parse(word) for parse, word in zip(parsers, words, strict=False)]
+            values = [parse(arg) for parse, arg in zip(parsers, given, strict=False)]
         except ReplyError as error:
             raise _refusal(error) from None
         return to_reply(self.function(machine, context, *values))
@@ -84,12 +84,12 @@ def command(
     Args:
         name: The name of the command. Clients may write it in upper or lower case. It is one word, usually
             with a dot.
-        arity: The number of words, including the name. A negative number is a minimum. Redis uses the same
-            numbers.
+        arity: The number of arguments, including the name. A negative number is a minimum. Redis uses the
+            same numbers.
         kind: "write": the command is logged, and executed on every node. "read": the command is executed on
             one node, and changes nothing. It is linearizable as well.
-        keys: Which words are keys, for clients that ask: the position of the only key, or (first, last, step)
-            as in COMMAND INFO. respraft itself does not use it.
+        keys: Which arguments are keys, for clients that ask: the position of the only key, or (first, last,
+            step) as in COMMAND INFO. respraft itself does not use it.
 
     Raises:
         ValueError: The arguments contradict each other or the method.
@@ -198,9 +198,9 @@ def _parser(name: str, parameter: inspect.Parameter) -> Parser:
         ) from None
 
 
-def _float(word: bytes) -> float:
+def _float(arg: bytes) -> float:
     try:
-        value = float(word) if b"_" not in word else float("nan")
+        value = float(arg) if b"_" not in arg else float("nan")
     except ValueError:
         raise not_a_float() from None
     if not isfinite(value):
@@ -208,9 +208,9 @@ def _float(word: bytes) -> float:
     return value
 
 
-def _str(word: bytes) -> str:
+def _str(arg: bytes) -> str:
     try:
-        return word.decode("utf-8")
+        return arg.decode("utf-8")
     except UnicodeDecodeError:
         raise ReplyError("ERR", "value is not valid UTF-8") from None
 

@@ -60,10 +60,10 @@ class Configuration:
 
     secret: str = field(default="", repr=False)
     """A text that proves that a node belongs to the cluster. Without it, all nodes must run on one
-    machine."""
+    host."""
 
     trust_network: bool = False
-    """Accept nodes on other machines without a secret."""
+    """Accept nodes on other hosts without a secret."""
 
     peer_listen: str = NO_ADDRESS
     """The address on which this node listens for other nodes. Default: `peer` of its entry in `members`."""
@@ -73,10 +73,10 @@ class Configuration:
     Without either, the node serves no Redis clients."""
 
     client_password: str = field(default="", repr=False)
-    """The password for Redis clients. Without it, the node serves only clients on the same machine."""
+    """The password for Redis clients. Without it, the node serves only clients on the same host."""
 
     client_trust_network: bool = False
-    """Serve Redis clients on other machines without a password."""
+    """Serve Redis clients on other hosts without a password."""
 
     timeout_s: float = 3.0
     """How long `write` and `read` wait if the call sets no timeout, in seconds."""

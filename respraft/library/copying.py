@@ -1,4 +1,4 @@
-"""Copies what a machine returns, so that the caller and the state have no mutable object in common."""
+"""Copies what a state machine returns, so that the caller and the state have no mutable object in common."""
 
 import copy
 from collections.abc import ItemsView, KeysView, ValuesView

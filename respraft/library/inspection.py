@@ -50,7 +50,7 @@ class Entry:
     cluster uses what a new release can do); time (only the time stamp matters); or noop (the first entry of a
     new leader)."""
     commands: tuple[tuple[bytes, ...], ...] = ()
-    """For kind commands: the words of each command. A command of `write` has one word. A Redis command begins
+    """For kind commands: the arguments of each command. A command of `write` has one. A Redis command begins
     with its name. If a batch is in the log twice, only the first one was executed."""
     members: tuple[Member, ...] = ()
     """For kind members."""
@@ -111,8 +111,8 @@ def _entry(entry: RaftEntry) -> Entry:
 
 
 def _commands(payload: bytes) -> tuple[tuple[bytes, ...], ...]:
-    words = parse_commands(payload)[0]
-    return tuple(tuple(args[1:] if args[0] == NO_NAME else args) for args in words)
+    commands = parse_commands(payload)[0]
+    return tuple(tuple(args[1:] if args[0] == NO_NAME else args) for args in commands)
 
 
 def _members(configuration: Configuration | None) -> tuple[Member, ...]:

@@ -1,4 +1,4 @@
-"""The base class of machines, which users of the library write.
+"""The base class of state machines, which users of the library write.
 
     class Counter(respraft.Machine):
         value = 0

@@ -1,4 +1,4 @@
-"""Stores the newest snapshot of a user's machine in a state store, with the values that the replica keeps.
+"""Stores the newest snapshot of a user's state machine in a state store, with the replica's own values.
 
     g                           number of the current snapshot, 8 bytes; missing before the first one
     m | name                    values of the replica as of the snapshot: applied index, sessions...

@@ -1,4 +1,4 @@
-"""Encodes the value of a machine's attribute for the default snapshot.
+"""Encodes the value of a state machine's attribute for the default snapshot.
 
 A *plain* value is MessagePack as it is. Any other value is an extension type that holds a tree:
 

@@ -15,11 +15,11 @@ from respraft.raft.message import NodeId
 from respraft.server.runtime.bus import Send
 from respraft.server.stats.events import EVENTS_MAX, Event, EventLog
 
-TOLD_MAX: Final = 30
+SENT_MAX: Final = 30
 """How many events a node tells the others."""
 
-TOLD_CHARACTERS_MAX: Final = 300
-"""Longer texts are cut, so that a notice has less than 64 KiB."""
+SENT_CHARACTERS_MAX: Final = 300
+"""Longer texts are cut, so that a bus message has less than 64 KiB."""
 
 BUS_MESSAGE_BYTES_MAX: Final = 64 << 10
 
@@ -34,7 +34,7 @@ class ClusterEvent(Event, frozen=True):
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=TOLD_MAX)]).decode
+_decode: Final = msgspec.msgpack.Decoder(Annotated[list[Event], Meta(max_length=SENT_MAX)]).decode
 
 
 class ClusterEvents(BusReceiver):
@@ -47,20 +47,20 @@ class ClusterEvents(BusReceiver):
         """
         self._own = own
         self._send_to = send
-        self._told: dict[NodeId, bytes] = {}  # The last notice to each connected node.
+        self._sent: dict[NodeId, bytes] = {}  # The last bus message to each connected node.
         self._others: dict[NodeId, list[Event]] = {}
 
     def send(self) -> None:
         """Tell the connected nodes the events of this node, if there are new ones."""
         events = [
-            msgspec.structs.replace(event, text=event.text[:TOLD_CHARACTERS_MAX])
-            for event in self._own.last(TOLD_MAX)
+            msgspec.structs.replace(event, text=event.text[:SENT_CHARACTERS_MAX])
+            for event in self._own.last(SENT_MAX)
         ]
-        notice = _encode(events)
-        for peer, told in self._told.items():
-            if told != notice:
-                self._told[peer] = notice
-                self._send_to(peer, notice)
+        data = _encode(events)
+        for peer, sent in self._sent.items():
+            if sent != data:
+                self._sent[peer] = data
+                self._send_to(peer, data)
 
     def last(self, node_id: NodeId, members: Collection[NodeId]) -> list[ClusterEvent]:
         """Return the last events of the cluster, the newest one at the end.
@@ -86,15 +86,13 @@ class ClusterEvents(BusReceiver):
             events.append(new)
         return events[-EVENTS_MAX:]
 
-    # -- BusReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
-        self._told[peer] = b""
+        self._sent[peer] = b""
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
-        self._told.pop(peer, None)
+        self._sent.pop(peer, None)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the events of another node."""

@@ -1,4 +1,4 @@
-"""Update the metrics from the status of a server."""
+"""Updates the metrics from the parts of a server."""
 
 import time
 from collections.abc import Iterable, Mapping
@@ -19,13 +19,8 @@ from respraft.replica.status import ReplicaStatus
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
-from respraft.server.stats.histograms import RankIndex
+from respraft.server.stats.histograms import Buckets
 from respraft.server.stats.status import Counters, size_of
-
-# How long the commands of each family keep this node busy, from what INFO commandstats shows.
-#
-# COMMAND DOCS calls a family the `group` of a command.
-
 
 _OTHER: Final = "other"
 """Commands that no client can send, such as the notes of nodes about their disks."""
@@ -38,7 +33,7 @@ assert _SHOWN[-1] < BUCKETS
 
 
 class GroupTimes:
-    """Adds up the commands of each family."""
+    """Adds up INFO commandstats by command group, as COMMAND DOCS names them."""
 
     def __init__(self, commands: Iterable[Definition]) -> None:
         """Take all commands of the server."""
@@ -46,9 +41,9 @@ class GroupTimes:
         self._names = sorted({*self._groups.values(), _OTHER})
 
     def totals(self, usage: Mapping[str, Usage]) -> dict[str, Usage]:
-        """Return how the commands of each family were used.
+        """Return how the commands of each group were used.
 
-        Families without commands are there, too. If the series of a family began with its first command,
+        Groups without commands are there, too. If the series of a group began with its first command,
         Prometheus would not count this command.
 
         Args:
@@ -60,14 +55,14 @@ class GroupTimes:
         return totals
 
 
-def histogram(usage: Usage) -> RankIndex:
+def histogram(usage: Usage) -> Buckets:
     """Return how many calls took how many seconds."""
     calls = list(accumulate(usage.histogram))
     bounds = [(repr((1 << place) / 1_000_000), float(calls[place])) for place in _SHOWN]
     return [*bounds, ("+Inf", float(usage.calls))], usage.took_us / 1_000_000
 
 
-class Figures:
+class Collector:
     """Updates the metrics: histograms in `collect`, gauges and counters in `update`."""
 
     def __init__(self, server: Server) -> None:
@@ -77,7 +72,7 @@ class Figures:
         self._peers: set[NodeId] = set()  # Peers that have metrics.
         self._leader = NOBODY
         self._large = LargeKeyMonitor(server.stats.meter.large, server.config.client, time.monotonic)
-        self._families = GroupTimes(server.table.commands)
+        self._groups = GroupTimes(server.table.commands)
 
     def collect(self) -> None:
         """Move the samples into the histograms. Call this about once a second, so that there are few
@@ -138,8 +133,8 @@ class Figures:
     def _set_replica(self, state: ReplicaStatus) -> None:
         counters = self._server.replica.counters
         self._raise(metrics.PROPOSALS_COMMITTED, counters.own_batches)
-        self._raise(metrics.HANDOVERS_BEGUN, state.handovers_begun)
-        self._raise(metrics.HANDOVERS_DONE, state.handovers_done)
+        self._raise(metrics.LEADER_TRANSFERS_BEGUN, state.handovers_begun)
+        self._raise(metrics.LEADER_TRANSFERS_DONE, state.handovers_done)
         self._raise(metrics.COMMANDS_READ_STALE, counters.reads_stale)
         self._raise(metrics.PROPOSALS_REFUSED, state.refused_total)
         self._raise(metrics.PROPOSALS_LOST, state.lost_total)
@@ -152,8 +147,8 @@ class Figures:
         self._raise(metrics.SNAPSHOTS_INSTALLED, counters.snapshots_installed)
         self._raise(metrics.REPLIES_LOST, counters.replies_lost)
         self._raise(metrics.INTERNAL_ERRORS, self._server.stats.meter.internal_errors)
-        families = self._families.totals(self._server.stats.meter.usage())
-        metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in families.items()})
+        groups = self._groups.totals(self._server.stats.meter.usage())
+        metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in groups.items()})
         metrics.PENDING_BATCHES.set(state.outstanding)
         metrics.IN_FLIGHT_BYTES.set(state.in_flight_bytes)
 

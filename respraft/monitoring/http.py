@@ -66,7 +66,7 @@ class Page(Protocol):
         ...
 
     def figures(self, *, everything: bool) -> bytes:
-        """Return what the page shows, as JSON. `everything`: also what strangers may not see."""
+        """Return what the page shows, as JSON. `everything`: also what needs authentication."""
         ...
 
     def admits(self, host: str, site: str, authorization: str) -> bool:

@@ -26,10 +26,8 @@ CLOCK_SAMPLES: Final = 5
 """A report that arrives late makes its sender's clock look slow. So only the fastest of the last few
 counts."""
 
-
 REPORTS_BYTES_MAX: Final = 64 << 10
-"""Maximum size of a notice. A report has about 300 bytes, and a notice has one for each member at most."""
-
+"""Maximum size of a bus message. It has at most one report of about 300 bytes for each member."""
 
 NODES_MAX: Final = 100
 """A node keeps the reports of so many others. A cluster has fewer members."""
@@ -42,6 +40,10 @@ class Report(msgspec.Struct, frozen=True):
     """`clock_ms` is its Unix time when this was sent."""
     write_ms: float = 0.0
     """Average time for the writes of its clients in the last second. 0: there were none."""
+
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(list[Report]).decode
 
 
 class _Known:
@@ -110,14 +112,12 @@ class Reports(BusReceiver):
             found.append(msgspec.structs.replace(report, node=node))
         return found
 
-    # -- BusReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._linked[peer] = None
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._linked.pop(peer, None)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
@@ -189,7 +189,3 @@ def node_of(status: NodeStatus) -> NodeView:
         unloadable_items=status.unloadable_items,
         peers_down=tuple(member.id for member in status.members if not member.connected),
     )
-
-
-_encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(list[Report]).decode

@@ -45,7 +45,7 @@ HISTORY_S: Final = 300
 
 
 _HIDDEN: Final = "its address"
-"""What strangers read in place of an address."""
+"""What unauthenticated visitors read in place of an address."""
 
 _COMMAND: Final = b"RAFT.EVENTS"
 
@@ -125,7 +125,7 @@ class StatusPage:
         self._history: deque[tuple[int, float | None]] = deque(maxlen=HISTORY_S)
         self._last = monotonic_s(), writes(), *_write_times()
         self._own_write_ms = 0.0
-        self._made: dict[bool, bytes] = {}  # The reply for strangers (False) and for others (True).
+        self._made: dict[bool, bytes] = {}  # The reply by whether the visitor is authenticated.
 
     async def run(self) -> None:
         """Call `tick` in each period, until the task is cancelled."""
@@ -150,11 +150,9 @@ class StatusPage:
         self._made.clear()
 
     def html(self) -> tuple[bytes, str]:
-        """See `http.Page`."""
         return _page()
 
     def admits(self, host: str, site: str, authorization: str) -> bool:
-        """See `http.Page`."""
         return self._admits(host, site, authorization)
 
     def figures(self, *, everything: bool) -> bytes:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.commands.internal import REPLICATED
-from respraft.server.commands.config import SETTINGS
+from respraft.server.commands.settings import SETTINGS
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [*sorted(PROJECT.glob("*.md")), *sorted((PROJECT / "docs").glob("*.md"))]

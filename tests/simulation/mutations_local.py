@@ -63,9 +63,9 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
         context.use(name[0])
         context.revision = 0
         try:
-            for waiter in queue:
+            for blocked in queue:
                 context.begin(budget.WRITE_WORK_MAX)
-                execution.run_inside(lookup(waiter.args[0]), waiter.args)
+                execution.run_inside(lookup(blocked.args[0]), blocked.args)
         except ReplyError:
             if not undone_at_the_limit:
                 number = keyspace.number
@@ -184,20 +184,20 @@ def _refused_consumers_stay() -> Sequence[Replacement]:
 
 def _a_try_has_one_key() -> Sequence[Replacement]:
     def try_one(
-        self: BlockedClients, waiter: BlockedClient, name: Name | None = None, names: Any = None
+        self: BlockedClients, blocked: BlockedClient, name: Name | None = None, names: Any = None
     ) -> None:
-        original(self, waiter, name, names if name is None else [name])
+        original(self, blocked, name, names if name is None else [name])
 
     original = BlockedClients._try
     return [(BlockedClients, "_try", try_one)]
 
 
 def _nil_without_a_barrier() -> Sequence[Replacement]:
-    def end(self: BlockedClients, waiter: BlockedClient) -> None:
-        if waiter.tried is None and waiter.waited:
-            self._finish(waiter, NULL_ARRAY)
+    def end(self: BlockedClients, blocked: BlockedClient) -> None:
+        if blocked.tried is None and blocked.confirmed:
+            self._finish(blocked, NULL_ARRAY)
         else:
-            original(self, waiter)
+            original(self, blocked)
 
     original = BlockedClients._end
     return [(BlockedClients, "_end", end)]

@@ -198,7 +198,7 @@ class Accounts(EffectReceiver):
         for name in sorted({*self._reported} - {*reported}):
             _log.error(
                 "the stored ACL rules of user %r cannot be loaded. The user keeps its passwords, and only "
-                "the rights that are certain. Look at them with ACL GETUSER, and repair the user with "
+                "the permissions that are certain. Look at them with ACL GETUSER, and repair the user with "
                 "ACL SETUSER or ACL DELUSER",
                 quoted(name),
             )
@@ -291,7 +291,7 @@ class Accounts(EffectReceiver):
             user = self.present(client.user.name)
             if user is client.user:
                 continue
-            client.user = user or User(client.user.name)  # A new one has no rights.
+            client.user = user or User(client.user.name)  # A new one has no permissions.
             client.renew_check()
             if self._catching_up and client.authenticated and not self._could_log_in(client):
                 self._expel(client)

@@ -26,7 +26,7 @@ AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"
 BYTES_MAX: Final = 64 << 20
 """Longer transactions are refused. One log entry has all of it."""
 
-WORDS_MAX: Final = 1_000_000
+ARGUMENTS_MAX: Final = 1_000_000
 """Each node needs 0.2 s to read this many from the log."""
 
 WATCHED_MAX: Final = 10_000
@@ -40,6 +40,7 @@ class Transaction:
     """The commands that a client has sent since MULTI."""
 
     __slots__ = (
+        "arguments",
         "bytes",
         "commands",
         "databases",
@@ -47,7 +48,6 @@ class Transaction:
         "is_one_write",
         "local",
         "selected",
-        "words",
         "writes",
     )
 
@@ -72,7 +72,7 @@ class Transaction:
         self.failed = False
         """A command was refused, so EXEC runs nothing."""
         self.bytes = 0
-        self.words = 0
+        self.arguments = 0
 
     @property
     def count(self) -> int:
@@ -112,15 +112,19 @@ class Transaction:
         self.writes = self.writes or definition.kind is Kind.WRITE
         return True
 
-    def _weigh(self, number: int, words: int, size: int) -> ReplyError | None:
+    def _weigh(self, number: int, arguments: int, size: int) -> ReplyError | None:
         """Count further commands, and return a refusal if the transaction gets too large."""
         self.bytes += size
-        self.words += words
-        if self.bytes <= BYTES_MAX and self.words <= WORDS_MAX and self.count + number <= COMMANDS_MAX:
+        self.arguments += arguments
+        if (
+            self.bytes <= BYTES_MAX
+            and self.arguments <= ARGUMENTS_MAX
+            and self.count + number <= COMMANDS_MAX
+        ):
             return None
         return ReplyError(
             "ERR",
-            f"the transaction is too large: at most {COMMANDS_MAX} commands, {WORDS_MAX} words and "
+            f"the transaction is too large: at most {COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and "
             f"{BYTES_MAX} bytes. Nothing will be executed. Split it",
         )
 

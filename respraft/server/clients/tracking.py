@@ -392,8 +392,8 @@ class TrackingTable(EffectReceiver):
             protocol = receiver.protocol
             data = encoded.get(protocol) if encoded is not None else None
             if data is None:
-                words = [b"invalidate", keys] if protocol == RESP3 else [b"message", CHANNEL, keys]
-                data = encode(Push(words), protocol)
+                parts = [b"invalidate", keys] if protocol == RESP3 else [b"message", CHANNEL, keys]
+                data = encode(Push(parts), protocol)
                 if encoded is not None:
                     encoded[protocol] = data
             receiver.push(data)

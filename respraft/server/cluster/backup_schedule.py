@@ -101,7 +101,7 @@ class BackupSchedule:
         if not known:
             return 0.0
         last = datetime.strptime(known[-1].stem[-_TIME_CHARACTERS:], _TIME).replace(tzinfo=UTC)
-        # A clock that was set back must not delay the next backup for ever.
+        # A clock that was set back must not delay the next backup forever.
         return min(self._config.interval_s - (now - last).total_seconds(), self._config.interval_s)
 
     def known(self) -> list[Path]:

@@ -1,7 +1,7 @@
 """Lets the leader tell a follower of a commit at once if clients of the follower wait for its effects.
 
 Usually a follower learns of a commit with the next entries, or after a tick (`raft/leader.py`). Its
-subscribers and waiting clients would then be up to 10 ms late. So a follower tells the leader which kinds of
+subscribers and blocked clients would then be up to 10 ms late. So a follower tells the leader which kinds of
 effects its clients wait for. When the leader has applied an entry with such an effect, it reports the commit.
 
 The follower repeats this every second, and the leader forgets what is not repeated. So a change of
@@ -32,7 +32,7 @@ class CommitHints(EffectReceiver, BusReceiver):
         other_leader: Callable[[], NodeId],
         report_commit: Callable[[NodeId], None],
     ) -> None:
-        """Begin without interests.
+        """Begin without hints.
 
         Args:
             effects: Knows what the clients of this node wait for.
@@ -50,21 +50,21 @@ class CommitHints(EffectReceiver, BusReceiver):
         effects.on_awaited = self._tell_leader
 
     def tick(self) -> None:
-        """Repeat the interests of this node, and forget those that followers have not repeated."""
+        """Repeat the hint of this node, and forget those that followers have not repeated."""
         self._told = 0
         self._tell_leader(self._effects.awaited)
         self._followers, self._repeated = self._repeated, {}
         self._listen()
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
-        """Take the interests of a follower."""
+        """Take the hint of a follower."""
         if len(data) != _KINDS.size:
             raise ValueError(f"it has {len(data)} bytes instead of {_KINDS.size}")
         [kinds] = _KINDS.unpack(data)
         self._repeated[sender] = self._repeated.get(sender, 0) | kinds
         self._followers[sender] = self._followers.get(sender, 0) | kinds
         self._listen()
-        self._report_commit(sender)  # An effect may have come before this notice.
+        self._report_commit(sender)  # An effect may have come before this bus message.
 
     def link_up(self, peer: NodeId) -> None:
         """Do nothing: the next tick tells the leader."""

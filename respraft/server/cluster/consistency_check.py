@@ -28,19 +28,16 @@ from typing import Annotated, Any, Final
 import msgspec
 from msgspec import Meta
 
-from respraft import version as build
+from respraft import version
 from respraft.node.interface import BusReceiver
 from respraft.node.node import ConsensusNode
 from respraft.node.startup import KEY_OF_FORMAT
 from respraft.raft.message import NOBODY, Index, NodeId
 from respraft.server.cluster.members import voters_of
-from respraft.server.runtime.bus import Send
+from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong, unmark_wrong
-
-# Computes the digest of a whole state on a thread that uses little processor time.
-
 
 ROWS_AT_ONCE: Final = 256
 BYTES_AT_ONCE: Final = 1 << 20
@@ -56,9 +53,22 @@ DIGEST_BYTES: Final = 16
 UNREADABLE: Final = b"unreadable"
 """Used in place of a digest if the rows cannot be read. It differs from every digest."""
 
+CHECK_S: Final = 1.0
+"""How often a node looks whether a comparison is due, or asks for a snapshot again."""
+
+KEPT: Final = 4
+"""Comparisons whose digests are kept. The digest of a slow node comes late."""
+
+VERSION_CHARACTERS_MAX: Final = 100
+
+WANTED: Final = b""
+"""A bus message that asks the leader for a snapshot. All other bus messages have a digest."""
+
+_log: Final = logging.getLogger("respraft.server")
+
 
 class Digests:
-    """One thread, and one state at a time."""
+    """Computes the digest of one state at a time, on a thread that uses little processor time."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, computed: Callable[[Index, bytes], None], pause: int = PAUSE
@@ -127,32 +137,18 @@ def _add(digest: blake2b, rows: Iterator[tuple[bytes, bytes]]) -> bool:
     return bool(parts)
 
 
-CHECK_S: Final = 1.0
-"""How often a node looks whether a comparison is due, or asks for a snapshot again."""
-
-KEPT: Final = 4
-"""Comparisons whose digests are kept. The digest of a slow node comes late."""
-
-VERSION_CHARACTERS_MAX: Final = 100
-
-WANTED: Final = b""
-"""A notice that asks the leader for a snapshot. All other notices have a digest."""
-
-_log: Final = logging.getLogger("respraft.server")
-
-
-class Told(msgspec.Struct, array_like=True, frozen=True):
-    """A node's digest, as it tells it to others."""
+class Digest(msgspec.Struct, array_like=True, frozen=True):
+    """A node's digest, as a bus message."""
 
     version: Annotated[str, Meta(max_length=VERSION_CHARACTERS_MAX)]
     """Of respraft. Another version may write other rows for the same data, so they are not compared."""
     index: Index
     """The last entry that the state contains."""
-    digest: Annotated[bytes, Meta(max_length=DIGEST_BYTES)]
+    value: Annotated[bytes, Meta(max_length=DIGEST_BYTES)]
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(Told).decode
+_decode: Final = msgspec.msgpack.Decoder(Digest).decode
 
 
 class Verdict(msgspec.Struct, frozen=True):
@@ -167,7 +163,7 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: bool = False) -> Verdict:
-    """Compare the digests of the nodes that have told theirs.
+    """Compare the digests of the nodes that have sent theirs.
 
     Args:
         digests: By node. Learners may be among them.
@@ -186,14 +182,15 @@ def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: 
 
 
 def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeId:
-    """Return the node to which a leader with a wrong state hands over; NOBODY: the best voter.
+    """Return the node that takes over from a leader with a wrong state; NOBODY: the best voter.
 
-    The best voter may have a wrong state, too, and would hand back. So after that, each voter gets its turn.
+    The best voter may have a wrong state, too, and would transfer leadership back. So after that, each voter
+    gets its turn.
 
     Args:
         node_id: The leader.
         voters: All voters.
-        failed: How often the leader has handed over since its state is wrong.
+        failed: How often the leader has transferred leadership since its state is wrong.
     """
     others = sorted(set(voters) - {node_id}, key=lambda other: (other < node_id, other))
     return others[(failed - 1) % len(others)] if failed and others else NOBODY
@@ -220,7 +217,7 @@ class ConsistencyCheck(BusReceiver):
         self._loop = asyncio.get_running_loop()
         self._compared_s = self._loop.time()  # When the last comparison began.
         self._digests = Digests(self._loop, self._computed)
-        self._told: dict[Index, dict[NodeId, bytes]] = {}  # Only comparisons with a digest of this node.
+        self._received: dict[Index, dict[NodeId, bytes]] = {}  # Only comparisons with a digest of this node.
         self._early: dict[NodeId, dict[Index, bytes]] = {}  # Digests that other nodes had before this one.
         self._reported: dict[Index, set[NodeId]] = {}  # Nodes whose difference is in the log.
         self._judged: Index = 0  # The newest comparison that needs no more digests.
@@ -232,16 +229,16 @@ class ConsistencyCheck(BusReceiver):
     async def run(self) -> None:
         """Begin comparisons, and replace a wrong state, until the task is cancelled."""
         self._remember()
-        handed_over = 0
+        transfers = 0
         while True:
             self._keep_only_state()
             state = self._node.replica.status()
             if not state.state_is_wrong:
-                handed_over = 0
+                transfers = 0
                 self._begin_if_due()
             elif state.raft.leader == self._node.node_id:
-                await self._node.hand_over(successor(self._node.node_id, voters_of(self._node), handed_over))
-                handed_over += 1
+                await self._node.hand_over(successor(self._node.node_id, voters_of(self._node), transfers))
+                transfers += 1
             elif state.raft.leader != NOBODY and not self._node.states.installing:
                 self._send_to(state.raft.leader, WANTED)
             await asyncio.sleep(CHECK_S)
@@ -259,14 +256,14 @@ class ConsistencyCheck(BusReceiver):
         """Stop the thread."""
         self._digests.close()
 
-    # -- BusReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`. If a digest is lost, the next comparison has another one."""
+        """If a digest is lost, the next comparison has another one."""
         self._connected.add(peer)
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`. The digest of a node stays what it was."""
+        """The digest of a node stays what it was."""
         self._connected.discard(peer)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
@@ -276,18 +273,15 @@ class ConsistencyCheck(BusReceiver):
             if state.raft.leader == self._node.node_id and not state.state_is_wrong:
                 self._node.states.send(sender)
             return
-        try:
-            told = _decode(data)
-        except msgspec.DecodeError as error:
-            raise ValueError(str(error)) from error
-        if told.version != build.VERSION or not voters_of(self._node):
+        digest = decoded(_decode, data)
+        if digest.version != version.VERSION or not voters_of(self._node):
             return
-        if told.index in self._told:
-            self._told[told.index][sender] = told.digest
-            self._judge(told.index)
-        elif not self._told or told.index > max(self._told):
+        if digest.index in self._received:
+            self._received[digest.index][sender] = digest.value
+            self._judge(digest.index)
+        elif not self._received or digest.index > max(self._received):
             early = self._early.setdefault(sender, {})
-            early[told.index] = told.digest
+            early[digest.index] = digest.value
             if len(early) > KEPT:
                 del early[next(iter(early))]
 
@@ -335,15 +329,15 @@ class ConsistencyCheck(BusReceiver):
         if self._is_replaced(index):
             return
         node_id = self._node.node_id
-        notice = _encode(Told(build.VERSION, index, digest))
+        data = _encode(Digest(version.VERSION, index, digest))
         configuration = self._node.replica.status().raft.configuration
         for peer in configuration.peers_of(node_id) if configuration is not None else ():
-            self._send_to(peer, notice)
+            self._send_to(peer, data)
         self._end_earlier()
-        self._told[index] = {node_id: digest}
+        self._received[index] = {node_id: digest}
         for sender, early in self._early.items():
             if index in early:
-                self._told[index][sender] = early[index]
+                self._received[index][sender] = early[index]
             self._early[sender] = {later: digest for later, digest in early.items() if later > index}
         self._judge(index)
 
@@ -354,19 +348,19 @@ class ConsistencyCheck(BusReceiver):
         until this node says that there is no majority.
         """
         voters = voters_of(self._node)
-        earlier = sorted(self._told)
+        earlier = sorted(self._received)
         for index in earlier:
-            verdict = judge(self._told[index], voters, last=True)
-            may_change = self._connected.intersection(voters) - self._told[index].keys()
+            verdict = judge(self._received[index], voters, last=True)
+            may_change = self._connected.intersection(voters) - self._received[index].keys()
             forgotten = index in earlier[: 1 - KEPT]
             if index > self._judged and (forgotten or not (verdict.undecided and may_change)):
                 self._conclude(index, verdict)
             if forgotten:
-                del self._told[index]
+                del self._received[index]
                 self._reported.pop(index, None)
 
     def _judge(self, index: Index) -> None:
-        self._conclude(index, judge(self._told[index], voters_of(self._node)))
+        self._conclude(index, judge(self._received[index], voters_of(self._node)))
 
     def _conclude(self, index: Index, verdict: Verdict) -> None:
         reported = self._reported.setdefault(index, set())
@@ -394,7 +388,7 @@ class ConsistencyCheck(BusReceiver):
         if node_id == NOBODY or (is_own and self._is_replaced(index)):  # Then a digest came late.
             return
         name = "this node" if is_own else f"node {node_id}"
-        if self._told[index][node_id] == UNREADABLE:
+        if self._received[index][node_id] == UNREADABLE:
             finding = f"{name} cannot read its data for the comparison after entry {index}. Check its disk"
         else:
             finding = (

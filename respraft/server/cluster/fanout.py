@@ -16,7 +16,7 @@ from respraft.node.interface import BusReceiver
 from respraft.raft.message import Count, NodeId
 from respraft.resp.replies import Reply
 from respraft.server.cluster.wait_replicas import Loop
-from respraft.server.runtime.bus import Send
+from respraft.server.runtime.bus import Send, decoded
 from respraft.server.runtime.deferred import Deferred
 
 WAIT_S: Final = 1.0
@@ -31,12 +31,12 @@ ANSWER: Final = 1
 Part: TypeAlias = int | bytes
 """What a node replies: a number of clients, or some lines of CLIENT LIST."""
 
-_Notice = tuple[Annotated[int, Meta(ge=QUESTION, le=ANSWER)], Count, Count, list[bytes] | Count | bytes]
+_Message = tuple[Annotated[int, Meta(ge=QUESTION, le=ANSWER)], Count, Count, list[bytes] | Count | bytes]
 """QUESTION or ANSWER, the question's number, the client after which the next part begins, and the command or
 the part. In an answer, client 0 means that this is the last part."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(_Notice).decode
+_decode: Final = msgspec.msgpack.Decoder(_Message).decode
 
 
 def client_id(number: int, node_id: NodeId) -> int:
@@ -98,24 +98,19 @@ class FanOut(BusReceiver):
         self._loop.call_later(WAIT_S, self._finish, self._last)
         return question.reply
 
-    # -- BusReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._peers.add(peer)
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._peers.discard(peer)
         for number in list(self._questions):
             self._has_answered(number, peer)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Answer the question of another node, or take its answer."""
-        try:
-            kind, number, after, content = _decode(data)
-        except msgspec.DecodeError as error:
-            raise ValueError(str(error)) from error
+        kind, number, after, content = decoded(_decode, data)
         if isinstance(content, list):
             part, after = self._answer(content, after)
             self._send_to(sender, _encode((ANSWER, number, after, part)))

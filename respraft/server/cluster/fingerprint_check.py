@@ -23,7 +23,7 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.message import Count, Index, NodeId
 from respraft.server.cluster.consistency_check import VERSION_CHARACTERS_MAX, judge
 from respraft.server.cluster.members import voters_of
-from respraft.server.runtime.bus import Send
+from respraft.server.runtime.bus import Send, decoded
 from respraft.server.stats import metrics
 
 REPORT_S: Final = 0.1
@@ -36,7 +36,7 @@ DISPUTES_MAX: Final = 64
 """Entries for which the fingerprints of peers are kept, because one of them differs."""
 
 GIVEN_UP: Final = b""
-"""A notice that the sender has given up its state. All other notices have a fingerprint."""
+"""A bus message that the sender has given up its state. All other bus messages have a fingerprint."""
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -112,13 +112,12 @@ class FingerprintCheck(BusReceiver):
         self.undecided = bool(overdue)
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`. The peer has missed what was sent so far."""
+        """The peer has missed what was sent so far."""
         self._connected.add(peer)
         self._reported = 0
         self._disputes.clear()
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._connected.discard(peer)
         self._differing.pop(peer, None)
 
@@ -127,10 +126,7 @@ class FingerprintCheck(BusReceiver):
         if data == GIVEN_UP:  # This node may not have all the fingerprints that have decided.
             self._found_wrong(sender)
             return
-        try:
-            report = _decode(data)
-        except msgspec.DecodeError as error:
-            raise ValueError(str(error)) from error
+        report = decoded(_decode, data)
         own = self._own_at(report.index)
         if own is None or (report.version, report.since) != (self._own.version, self._own.since):
             return
@@ -152,11 +148,11 @@ class FingerprintCheck(BusReceiver):
     def _report(self, index: Index) -> None:
         value = self._own_at(index)
         if value is not None:
-            self._tell_all(_encode(Report(self._own.version, self._own.since, index, value)))
+            self._broadcast(_encode(Report(self._own.version, self._own.since, index, value)))
 
-    def _tell_all(self, notice: bytes) -> None:
+    def _broadcast(self, data: bytes) -> None:
         for peer in sorted(self._connected):
-            self._send_to(peer, notice)
+            self._send_to(peer, data)
 
     def _dispute(self, index: Index) -> None:
         if index not in self._disputes:
@@ -179,7 +175,7 @@ class FingerprintCheck(BusReceiver):
             self._differing.clear()
             self._disputes.clear()
             self._give_up()
-            self._tell_all(GIVEN_UP)
+            self._broadcast(GIVEN_UP)
             return
         for peer in wrong:
             self._found_wrong(peer)

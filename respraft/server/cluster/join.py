@@ -14,6 +14,10 @@ The node asks again until the change of members is committed. Before that, an en
 prove that it is a member. If the leader dies before a majority has this entry, the other nodes may replace
 it. Errors that may disappear by themselves are logged, and the node tries again. Other errors end the
 attempt.
+
+`respraft repair --rejoin` leaves a data directory without a node id, and a note with the addresses of members
+(`storage/rejoin.py`). The node then joins by itself, and repeats that until it succeeds (`rejoin`). The
+members add it with a new id and remove its old id in one change. When that is committed, the note is deleted.
 """
 
 import asyncio
@@ -38,6 +42,7 @@ ASK_S: Final = 5.0
 ADD_S: Final = 15.0
 """How long to wait until this node is added. Then the node asks again; a repeated request has no effect."""
 RETRY_S: Final = 0.3
+REJOIN_RETRY_S: Final = 1.0
 LOOK_S: Final = 0.02
 """How often to check whether this node is a member."""
 UNREACHABLE_ROUNDS_MAX: Final = 3
@@ -192,13 +197,13 @@ class Joining:
         """Ask a member once to add this node. Return False if that failed and another attempt may succeed."""
         address, status = await self._ask_a_member()
         self._adopt(status)
-        words = ["RAFT.NODE", "ADD", str(self._node.node_id), self._peer, self._client]
-        words += ["INCARNATION", f"{self._node.log_store.identity().incarnation:x}"]
-        words += [] if self._voter else ["LEARNER"]
+        args = ["RAFT.NODE", "ADD", str(self._node.node_id), self._peer, self._client]
+        args += ["INCARNATION", f"{self._node.log_store.identity().incarnation:x}"]
+        args += [] if self._voter else ["LEARNER"]
         replaces = self._replaced(status)
-        words += ["REPLACES", str(replaces)] if replaces else []
+        args += ["REPLACES", str(replaces)] if replaces else []
         try:
-            await ask(address, *words, timeout_s=ADD_S, **self._login)
+            await ask(address, *args, timeout_s=ADD_S, **self._login)
         except NoAnswer as error:
             _log.warning("joining: %s; asking again", error)
             return False
@@ -291,15 +296,7 @@ def _members(status: dict[bytes, Any]) -> list[dict[bytes, Any]]:
     return [dict(zip(each[::2], each[1::2], strict=True)) for each in status[b"members"]]
 
 
-# Let a node join its cluster again after `respraft repair --rejoin`.
-#
-# The repair has left a data directory without a node id, and a note with the addresses of members
-# (`storage/rejoin.py`). The node then does the same as for RAFT.CLUSTER JOIN, and repeats it until it
-# succeeds. The members add the node with a new id and remove its old id in one change. When that change is
-# committed, the note is deleted.
-
-
-REJOIN_RETRY_S: Final = 1.0
+# -- After a repair --------------------------------------------------------------------------------
 
 
 def configured(config: Config) -> Config:

@@ -186,11 +186,11 @@ class Cluster:
         own = configuration.member(self._node.node_id) if configuration is not None else None
         if own is None:
             raise ReplyError("NOCLUSTER", NO_CLUSTER)
-        words = ["RAFT.CLUSTER", "JOIN", own.client]
-        words += ["ID", str(node_id)] if node_id != NOBODY else []
-        words += [] if voter else ["LEARNER"]
+        args = ["RAFT.CLUSTER", "JOIN", own.client]
+        args += ["ID", str(node_id)] if node_id != NOBODY else []
+        args += [] if voter else ["LEARNER"]
         try:
-            await ask(address, *words, timeout_s=INVITATION_S, **self._login)
+            await ask(address, *args, timeout_s=INVITATION_S, **self._login)
             status = await ask(address, "RAFT.STATUS", timeout_s=INVITATION_S, **self._login)
             return [int(status[status.index(b"node_id") + 1]), self._node.cluster_id.encode()]
         except CannotConnect as error:

@@ -42,12 +42,12 @@ class CannotConnect(NoAnswer):
     """The other node cannot be reached, or it refuses this node. The command was not executed."""
 
 
-async def ask(address: str, *words: str, timeout_s: float, password: str, tls: Outgoing | None = None) -> Any:
+async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Outgoing | None = None) -> Any:
     """Send a command and return the reply: bytes, int, list or None. A simple string is returned as bytes.
 
     Args:
         address: The address for clients of the other node, host:port.
-        words: The command.
+        args: The command.
         timeout_s: How long to wait for the reply.
         password: `client.requirepass`, which is the same on all nodes of a cluster.
         tls: How to connect; None: without TLS.
@@ -62,7 +62,7 @@ async def ask(address: str, *words: str, timeout_s: float, password: str, tls: O
         async with asyncio.timeout(timeout_s):
             if password:
                 await _authenticate(address, reader, writer, password)
-            writer.write(_encode(words))
+            writer.write(_encode(args))
             return await _read(reader, DEPTH_MAX)
     except ReplyError as error:
         if error.code not in _NOT_SERVED:
@@ -120,10 +120,10 @@ async def _connect(address: str, tls: Outgoing) -> tuple[asyncio.StreamReader, a
     raise CannotConnect(f"cannot connect to {address}: {reason}")
 
 
-def _encode(words: tuple[str, ...]) -> bytes:
-    parts = [b"*%d\r\n" % len(words)]
-    for word in words:
-        data = word.encode()
+def _encode(args: tuple[str, ...]) -> bytes:
+    parts = [b"*%d\r\n" % len(args)]
+    for arg in args:
+        data = arg.encode()
         parts.append(b"$%d\r\n%s\r\n" % (len(data), data))
     return b"".join(parts)
 

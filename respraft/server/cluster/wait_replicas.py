@@ -1,5 +1,5 @@
 """How many other nodes have the writes that a client has sent. WAIT and WAITAOF ask this, and changes of the
-access rules wait for all nodes.
+ACL wait for all nodes.
 
 A majority has every acknowledged write on disk, so for that many nodes the answer comes at once. For more,
 this node asks the others which log entry they have applied. It repeats the question until enough of them have
@@ -22,10 +22,10 @@ ASK_MIN_S: Final = 0.002
 """Pause between the first two questions. It doubles each time."""
 
 ASK_MAX_S: Final = 1.0
-"""The longest pause. A client may wait for ever, for example for a node that is down."""
+"""The longest pause. A client may wait forever, for example for a node that is down."""
 
 ALL_MS: Final = 1000
-"""How long to wait for all nodes. One may stand still, though its link is up."""
+"""How long to wait for all nodes. One may stall, though its link is up."""
 
 _INDEX: Final = struct.Struct("<Q")
 
@@ -87,7 +87,7 @@ class ReplicaWaits(BusReceiver):
         Args:
             client: The connection that waits.
             count: Of nodes.
-            timeout_ms: 0: for ever.
+            timeout_ms: 0: forever.
             make_reply: Gets the number of nodes that have the writes, and returns the reply.
         """
         return self._begin(client, _Wait(self._applied_index(), count, make_reply), timeout_ms)
@@ -110,14 +110,12 @@ class ReplicaWaits(BusReceiver):
         for client in list(self._waits):
             self._finish(client)
 
-    # -- BusReceiver ------------------------------------------------------------------------------
+    # -- BusReceiver ---------------------------------------------------------------------------------
 
     def link_up(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._positions[peer] = 0
 
     def link_down(self, peer: NodeId) -> None:
-        """See `BusReceiver`."""
         self._positions.pop(peer, None)
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:

@@ -34,8 +34,8 @@ LOG_SHOWN: Final = 10
 _FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
 
 _WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
-_WRAPPER_WORDS: Final = 3
-"""These commands run the command that follows their first words."""
+_WRAPPER_ARGUMENTS: Final = 3
+"""These commands run the command that follows their first arguments."""
 
 _NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL "
@@ -166,19 +166,19 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
     user = server.accounts[args[2]]
     if user is None:
         raise ReplyError("ERR", f"User '{quoted(args[2])}' not found")
-    words = args[3:]
-    if server.table.lookup(words[0]) is None:
-        raise ReplyError("ERR", f"Command '{quoted(words[0])}' not found")
-    definition = server.table.check(words)
+    tried = args[3:]
+    if server.table.lookup(tried[0]) is None:
+        raise ReplyError("ERR", f"Command '{quoted(tried[0])}' not found")
+    definition = server.table.check(tried)
     if isinstance(definition, ReplyError):
         raise definition
-    denial = server.accounts.denial(user, definition, words)
+    denial = server.accounts.denial(user, definition, tried)
     while denial is None and definition.name in _WRAPPERS:
-        words = words[_WRAPPER_WORDS:]
-        inner = server.table.check(words)
+        tried = tried[_WRAPPER_ARGUMENTS:]
+        inner = server.table.check(tried)
         if not isinstance(inner, Definition):
             break
-        definition, denial = inner, user.denial(inner, words)
+        definition, denial = inner, user.denial(inner, tried)
     if denial is None:
         return OK
     what = "run" if denial.reason == "command" else "access"
@@ -247,7 +247,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
             found[words[1]] = stored_form(changed(User(words[1], compat=compat), words[2:], known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
-    return _change(server, [b"ACL", b"LOAD", *(word for pair in found.items() for word in pair)])
+    return _change(server, [b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)])
 
 
 @command("ACL|HELP", arity=2, flags=LOADING | STALE)

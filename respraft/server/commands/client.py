@@ -1,5 +1,8 @@
-"""CLIENT: what a connection says of itself, and pauses. `client.py` has what concerns other
-connections."""
+"""CLIENT: the state of a connection, the connections of others, and client-side caching.
+
+LIST, KILL and UNBLOCK concern the clients of all nodes. Each node runs the command for its own clients
+(`server/cluster/fanout.py`). The table behind TRACKING is in `server/clients/tracking.py`.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -20,6 +23,16 @@ from respraft.server.commands.views import (
 
 NAME_BYTES_MAX: Final = 1024
 """Length of the name of a client or its library. The node keeps the names of all clients in memory."""
+
+Filter = Callable[[ClientView], bool]
+"""Returns whether CLIENT LIST or CLIENT KILL applies to a connection."""
+
+PART_BYTES: Final = 64 << 10
+"""Lines of CLIENT LIST that a node sends to another one at once."""
+
+_TYPES: Final = (b"normal", b"slave", b"replica", b"pubsub", b"master")
+
+_FLAGS: Final = NO_SCRIPT | LOADING | STALE
 
 _HELP: Final = (
     "CACHING (YES|NO)",
@@ -80,26 +93,29 @@ _HELP: Final = (
 )
 
 
-@command("CLIENT|ID", arity=2, flags=NO_SCRIPT | LOADING | STALE)
+# -- The connection itself, and pauses -------------------------------------------------------------
+
+
+@command("CLIENT|ID", arity=2, flags=_FLAGS)
 def id_(_server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Return the id of the connection."""
     return client.id
 
 
-@command("CLIENT|GETNAME", arity=2, flags=NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|GETNAME", arity=2, flags=_FLAGS)
 def getname(_server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Return the name of the connection; nil if it has none."""
     return client.name or None
 
 
-@command("CLIENT|SETNAME", arity=3, flags=NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|SETNAME", arity=3, flags=_FLAGS)
 def setname(_server: ServerView, client: ClientView, args: Args) -> Reply:
     """Name the connection. An empty name removes the name."""
     client.name = check_printable(args[2], "Client names")
     return OK
 
 
-@command("CLIENT|SETINFO", arity=4, flags=ALLOW_BUSY | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|SETINFO", arity=4, flags=ALLOW_BUSY | _FLAGS)
 def setinfo(_server: ServerView, client: ClientView, args: Args) -> Reply:
     """Store the name or the version of the client's library, for CLIENT LIST."""
     option = args[2].lower()
@@ -112,7 +128,7 @@ def setinfo(_server: ServerView, client: ClientView, args: Args) -> Reply:
     return OK
 
 
-@command("CLIENT|PAUSE", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|PAUSE", arity=-3, flags=ADMIN | _FLAGS, differs=True)
 def pause(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Pause the clients of this node only. Keys still expire."""
     if len(args) > 4:
@@ -124,28 +140,28 @@ def pause(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return OK
 
 
-@command("CLIENT|UNPAUSE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|UNPAUSE", arity=2, flags=ADMIN | _FLAGS)
 def unpause(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """End a pause."""
     server.pause.end()
     return OK
 
 
-@command("CLIENT|NO-EVICT", arity=3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|NO-EVICT", arity=3, flags=ADMIN | _FLAGS, differs=True)
 def no_evict(_server: ServerView, client: ClientView, args: Args) -> Reply:
     """Set a flag that only CLIENT LIST shows. Output buffer limits still apply."""
     client.no_evict = _one_of(args[2], b"on", b"off") == b"on"
     return OK
 
 
-@command("CLIENT|NO-TOUCH", arity=3, flags=ALLOW_BUSY | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|NO-TOUCH", arity=3, flags=ALLOW_BUSY | _FLAGS, differs=True)
 def no_touch(_server: ServerView, client: ClientView, args: Args) -> Reply:
     """Set a flag that only CLIENT LIST shows, because keys have no access time."""
     client.no_touch = _one_of(args[2], b"on", b"off") == b"on"
     return OK
 
 
-@command("CLIENT|REPLY", arity=3, flags=NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|REPLY", arity=3, flags=_FLAGS)
 def reply(_server: ServerView, client: ClientView, args: Args) -> Reply | NoReply:
     """Turn replies on or off, or skip the reply to the next command."""
     mode = _one_of(args[2], b"on", b"off", b"skip")
@@ -165,10 +181,10 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return help_reply("CLIENT", _HELP)
 
 
-def parse_timeout(word: bytes) -> int:
+def parse_timeout(arg: bytes) -> int:
     """Return a time in ms."""
     try:
-        timeout = parse_int64(word)
+        timeout = parse_int64(arg)
     except ReplyError:
         raise ReplyError("ERR", "timeout is not an integer or out of range") from None
     if timeout < 0:
@@ -176,48 +192,36 @@ def parse_timeout(word: bytes) -> int:
     return timeout
 
 
-def check_printable(word: bytes, what: str) -> bytes:
-    """Return `word` if CLIENT LIST can show it: it is short, and has no spaces, line ends or bytes beyond
+def check_printable(arg: bytes, what: str) -> bytes:
+    """Return `arg` if CLIENT LIST can show it: it is short, and has no spaces, line ends or bytes beyond
     ASCII.
 
     Raises:
         ReplyError: CLIENT LIST cannot show it. The text begins with `what`.
     """
-    if len(word) > NAME_BYTES_MAX:
+    if len(arg) > NAME_BYTES_MAX:
         raise ReplyError("ERR", f"{what} can have at most {NAME_BYTES_MAX} bytes.")
-    if any(not ord("!") <= byte <= ord("~") for byte in word):
+    if any(not ord("!") <= byte <= ord("~") for byte in arg):
         raise ReplyError("ERR", f"{what} cannot contain spaces, newlines or special characters.")
-    return word
+    return arg
 
 
-def _one_of(word: bytes, *choices: bytes) -> bytes:
-    if word.lower() not in choices:
+def _one_of(arg: bytes, *choices: bytes) -> bytes:
+    if arg.lower() not in choices:
         raise syntax_error()
-    return word.lower()
+    return arg.lower()
 
 
-# CLIENT LIST, INFO, KILL and UNBLOCK: which connections there are, and what others can do to them.
-#
-# LIST, KILL and UNBLOCK concern the clients of all nodes. Each node runs the command for its own clients
-# (`server/cluster/fanout.py`).
+# -- Other connections -----------------------------------------------------------------------------
 
 
-Filter = Callable[[ClientView], bool]
-"""Returns whether CLIENT LIST or CLIENT KILL applies to a connection."""
-
-PART_BYTES: Final = 64 << 10
-"""Lines of CLIENT LIST that a node sends to another one at once."""
-
-_TYPES: Final = (b"normal", b"slave", b"replica", b"pubsub", b"master")
-
-
-@command("CLIENT|INFO", arity=2, flags=NO_SCRIPT | LOADING | STALE)
+@command("CLIENT|INFO", arity=2, flags=_FLAGS)
 def info(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Return the caller's line of CLIENT LIST."""
     return Verbatim("txt", _line(server, client, "client|info"))
 
 
-@command("CLIENT|LIST", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|LIST", arity=-2, flags=ADMIN | _FLAGS, differs=True)
 def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """List the connections of all nodes. None has the type MASTER or REPLICA."""
     own = [
@@ -233,7 +237,7 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     return server.fanout.ask(args, finish)
 
 
-@command("CLIENT|KILL", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|KILL", arity=-3, flags=ADMIN | _FLAGS, differs=True)
 def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Close connections on all nodes. The filter `MAXAGE seconds` of Redis 7.4 works too."""
     filters = _kill_filters(server, client, args)
@@ -245,12 +249,12 @@ def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
             return total
         return OK if total else ReplyError("ERR", "No such client")
 
-    # Two clients on one machine can have the same address, if they are connected to different nodes.
+    # Two clients on one host can have the same address, if they are connected to different nodes.
     names_one = len(args) == 3 or b"id" in filters or b"addr" in filters
     return finish([]) if killed and names_one else server.fanout.ask(args, finish)
 
 
-@command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+@command("CLIENT|UNBLOCK", arity=-3, flags=ADMIN | _FLAGS, differs=True)
 def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Unblock a blocked client of any node."""
     if len(args) > 4:
@@ -307,15 +311,15 @@ def _listed(server: ServerView, args: Args) -> list[ClientView]:
     if option == b"type" and len(args) == 4:
         return list(filter(_by_type(server, args[3]), clients))
     if option == b"id" and len(args) > 3:
-        ids = {_client_id(word, INT64_MIN, "Invalid client ID") for word in args[3:]}
+        ids = {_client_id(arg, INT64_MIN, "Invalid client ID") for arg in args[3:]}
         return [each for each in clients if each.id in ids]
     raise syntax_error()
 
 
-def _by_id(lines: list[bytes], words: Args) -> list[bytes]:
-    """Return the lines for the client ids in `words`, in this order."""
+def _by_id(lines: list[bytes], ids: Args) -> list[bytes]:
+    """Return the lines for the client ids in `ids`, in this order."""
     by_id = {int(line[len(b"id=") : line.index(b" ")]): line for line in lines}
-    return [by_id[id_] for id_ in map(parse_int64, words) if id_ in by_id]
+    return [by_id[id_] for id_ in map(parse_int64, ids) if id_ in by_id]
 
 
 def _kill_filters(server: ServerView, client: ClientView | None, args: Args) -> dict[bytes, Filter]:
@@ -452,7 +456,7 @@ def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
 
 
 def _command_name(server: ServerView, client: ClientView) -> str:
-    # Not the word that the client sent: it could contain a line end.
+    # Not the name that the client sent: it could contain a line end.
     definition = server.table.lookup(client.last_command)
     if definition is None:
         return "NULL"
@@ -475,30 +479,27 @@ def _max_age_s(text: bytes) -> int:
     return age_s
 
 
-def _client_id(word: bytes, least: int, refusal: str) -> int:
+def _client_id(arg: bytes, least: int, refusal: str) -> int:
     try:
-        return parse_int64_within(word, least, INT64_MAX)
+        return parse_int64_within(arg, least, INT64_MAX)
     except ReplyError:
         raise ReplyError("ERR", refusal) from None
 
 
-# CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR: client-side caching (`server/clients/tracking.py`).
-
-
-_FLAGS = NO_SCRIPT | LOADING | STALE
+# -- Client-side caching ---------------------------------------------------------------------------
 
 
 @command("CLIENT|TRACKING", arity=-3, flags=_FLAGS)
 def tracking(server: ServerView, client: ClientView, args: Args) -> Reply:
     """Begin or end to tell the connection which of the keys that it has read have changed."""
-    wanted = _parse(server, args)
+    wanted = _parse_tracking(server, args)
     switch = args[2].upper()
     if switch == b"OFF":
         server.tracking.end(client)
         return OK
     if switch != b"ON":
         raise syntax_error()
-    _check(wanted, client.tracking)
+    _check_tracking(wanted, client.tracking)
     server.tracking.begin(client, wanted)
     return OK
 
@@ -553,7 +554,7 @@ def trackinginfo(_server: ServerView, client: ClientView, _args: Args) -> Reply:
     }
 
 
-def _parse(server: ServerView, args: Args) -> Tracking:
+def _parse_tracking(server: ServerView, args: Args) -> Tracking:
     wanted = Tracking()
     at = 3
     while at < len(args):
@@ -580,7 +581,7 @@ def _parse(server: ServerView, args: Args) -> Tracking:
     return wanted
 
 
-def _check(wanted: Tracking, present: Tracking | None) -> None:
+def _check_tracking(wanted: Tracking, present: Tracking | None) -> None:
     """Refuse options that do not go together. Prefixes are added to those that the connection has."""
     if wanted.prefixes and not wanted.broadcast:
         raise ReplyError("ERR", "PREFIX option requires BCAST mode to be enabled")

@@ -89,17 +89,17 @@ def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) 
     return [[use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(server.table, args[2:])]
 
 
-def _uses(table: CommandTable, words: list[bytes]) -> list[KeyUse]:
+def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     """Return the keys of a command, as Redis finds them for COMMAND."""
-    definition = _looked_up(table, words)
+    definition = _looked_up(table, args)
     if definition is None:
         raise ReplyError("ERR", "Invalid command specified")
     if not definition.keys.step and definition.more_keys is None:
         raise ReplyError("ERR", "The command has no key arguments")
-    if not definition.args_min <= len(words) <= definition.args_max:
+    if not definition.args_min <= len(args) <= definition.args_max:
         raise ReplyError("ERR", "Invalid number of arguments specified for command")
-    if keys_of(definition, words):
-        return key_uses(definition, words)
+    if keys_of(definition, args):
+        return key_uses(definition, args)
     if definition.flags & NO_MANDATORY_KEYS:
         return []
     raise ReplyError("ERR", "Invalid arguments specified for command")
@@ -111,11 +111,11 @@ def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
     return help_reply("COMMAND", _HELP)
 
 
-def _looked_up(table: CommandTable, words: list[bytes]) -> Definition | None:
-    definition = table.lookup(words[0])
-    if definition is None or not definition.subcommands or len(words) == 1:
+def _looked_up(table: CommandTable, args: list[bytes]) -> Definition | None:
+    definition = table.lookup(args[0])
+    if definition is None or not definition.subcommands or len(args) == 1:
         return definition
-    return table.named(b"%b|%b" % (words[0], words[1]))
+    return table.named(b"%b|%b" % (args[0], args[1]))
 
 
 def _with_subcommands(table: CommandTable) -> Iterator[Definition]:

@@ -1,4 +1,4 @@
-"""AUTH, HELLO, SELECT, READONLY, READWRITE, QUIT, RESET and TIME."""
+"""Commands about the connection itself: AUTH, HELLO, SELECT, RESET, MONITOR and the like."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -166,6 +166,13 @@ def time(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
 
 
+@command("MONITOR", arity=1, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
+def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Stream the commands of this node's clients. Those that a script calls follow its pipeline."""
+    server.monitors.add(client)
+    return OK
+
+
 def _hello_protocol(text: bytes) -> int:
     try:
         protocol = parse_int64(text)
@@ -174,13 +181,3 @@ def _hello_protocol(text: bytes) -> int:
     if protocol not in (RESP2, RESP3):
         raise ReplyError("NOPROTO", "unsupported protocol version")
     return protocol
-
-
-# MONITOR (`server/stats/monitor.py`).
-
-
-@command("MONITOR", arity=1, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
-def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
-    """Stream the commands of this node's clients. Those that a script calls follow its pipeline."""
-    server.monitors.add(client)
-    return OK

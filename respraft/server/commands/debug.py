@@ -1,4 +1,7 @@
-"""DEBUG ERROR, with which the tests of clients get any error. The rest of DEBUG is refused."""
+"""DEBUG, LOLWUT and MODULE: the little of them that tools and the tests of clients need.
+
+The rest of DEBUG is refused here, and the rest of MODULE in `unsupported.py`.
+"""
 
 from typing import Final
 
@@ -14,6 +17,15 @@ _HELP: Final = (
     "ERROR <string>",
     "    Return an error with <string> as its text. Useful for the tests of clients.",
 )
+
+_MODULE_HELP: Final = ("LIST", "    Return a list of loaded modules.")
+
+_PICTURE: Final = """\
+     o-----o
+    / \\   / \\
+   /   \\ /   \\
+  o-----*-----o
+"""
 
 
 @command("DEBUG", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
@@ -32,28 +44,11 @@ def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
     )
 
 
-# LOLWUT, which shows the version of the server below a picture.
-
-
-_PICTURE: Final = """\
-     o-----o
-    / \\   / \\
-   /   \\ /   \\
-  o-----*-----o
-"""
-
-
 @command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL, differs=True)
 def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Show one fixed picture and the version."""
     text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {REDIS_VERSION}\n"
     return Verbatim("txt", text.encode())
-
-
-# MODULE LIST, which tools send to find out what a server can do. `unsupported.py` has the other subcommands.
-
-
-_MODULE_HELP: Final = ("LIST", "    Return a list of loaded modules.")
 
 
 @command("MODULE|LIST", arity=2, flags=ADMIN | NO_SCRIPT, differs=True)

@@ -36,7 +36,7 @@ _UNIT: Final = 1024
 @command("INFO", arity=-1, flags=LOADING | STALE, differs=True)
 def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Describe this node, which always has the role `master`. The section `raft` has its Raft state."""
-    wanted = {word.lower() for word in args[1:]}
+    wanted = {arg.lower() for arg in args[1:]}
     everything = not wanted or not wanted.isdisjoint(_ALL)
     details = not wanted.isdisjoint((b"all", b"everything"))
     return Verbatim(

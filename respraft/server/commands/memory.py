@@ -1,6 +1,6 @@
 """MEMORY DOCTOR, MALLOC-STATS, PURGE and STATS: the memory of this node's process.
 
-The data is on disk, and memory has the parts that were used lately. So these numbers say little about the
+The data is on disk, and memory has the parts that were used recently. So these numbers say little about the
 size of the data.
 """
 

@@ -56,7 +56,7 @@ def lastsave(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 )
 def shutdown(server: ServerView, _client: ClientView, args: Args) -> Reply | NoReply:
     """Stop this node as SIGTERM does. ABORT fails, and the other options are ignored."""
-    options = {word.lower() for word in args[1:]}
+    options = {arg.lower() for arg in args[1:]}
     if not options <= {b"save", b"nosave", b"now", b"force", b"abort"} or {b"save", b"nosave"} <= options:
         raise syntax_error()
     if b"abort" in options:

@@ -148,7 +148,7 @@ def check_subscriber(check: Check, args: Args) -> Definition | ReplyError:
 
 
 def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
-    word = args[0].lower()
+    kind = args[0].lower()
 
     def begin(wanted: Args) -> list[Reply]:
         replies: list[Reply] = []
@@ -157,25 +157,25 @@ def _subscribe(server: ServerView, client: ClientView, args: Args, names: Names)
                 server.subscriptions.subscribe(client, names, name)
             except ReplyError as error:
                 return [*replies, error.caught()]
-            replies.append(Push([word, name, server.subscriptions.count(client, names)]))
+            replies.append(Push([kind, name, server.subscriptions.count(client, names)]))
         return replies
 
     return _in_portions(server, client, args[1:], begin)
 
 
 def _unsubscribe(server: ServerView, client: ClientView, args: Args, names: Names) -> Reply | Deferred:
-    word = args[0].lower()
+    kind = args[0].lower()
 
     def end(wanted: Args) -> list[Reply]:
         replies: list[Reply] = []
         for name in wanted:
             server.subscriptions.unsubscribe(client, names, name)
-            replies.append(Push([word, name, server.subscriptions.count(client, names)]))
+            replies.append(Push([kind, name, server.subscriptions.count(client, names)]))
         return replies
 
     wanted = args[1:] or names.of(client)
     if not wanted:
-        return Several([Push([word, None, server.subscriptions.count(client, names)])])
+        return Several([Push([kind, None, server.subscriptions.count(client, names)])])
     return _in_portions(server, client, wanted, end)
 
 

@@ -1,4 +1,8 @@
-"""RAFT LEADER, SNAPSHOT, STATUS, TRANSFER_LEADER and HELP. The names are those of RedisRaft and uhaha."""
+"""The RAFT commands that show and change the cluster: its members, its leader and its snapshots.
+
+Each has two spellings: RAFT NODE, and RAFT.NODE as in RedisRaft. INIT, JOIN, ADD and REMOVE have the names,
+replies and errors of RedisRaft. RAFT SERVER LIST is a command of uhaha, a Raft framework for Go.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -16,61 +20,19 @@ from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import MemberStatus, SnapshotStatus
 
-# The RAFT commands have two spellings: RAFT NODE, and RAFT.NODE as in RedisRaft.
-
-
-def raft_command(
-    name: str, *, complexity: str, admin: bool = False, arguments: Sequence[dict[str, Any]] = ()
-) -> Callable[[Function], Function]:
-    """Define a RAFT command under both spellings (`own_command`).
-
-    Args:
-        name: The word after RAFT.
-        complexity: The complexity that COMMAND DOCS shows.
-        admin: Whether the command changes the cluster or the node.
-        arguments: Descriptions for COMMAND DOCS (`documentation.argument`). The function checks their number.
-    """
-    flags = NO_SCRIPT | LOADING | STALE | (ADMIN if admin else 0)
-
-    def define(function: Function) -> Function:
-        for full_name, words in ((f"RAFT|{name}", 2), (f"RAFT.{name}", 1)):
-            arity = -words if arguments else words
-            own_command(full_name, complexity=complexity, arguments=arguments, arity=arity, flags=flags)(
-                function
-            )
-        return function
-
-    return define
-
-
-def split_words(args: Args) -> tuple[str, list[bytes]]:
-    """Return the command's name as errors spell it, and its arguments."""
-    if args[0].upper() == b"RAFT":
-        return f"raft|{args[1].decode().lower()}", args[2:]
-    return args[0].decode().lower(), args[1:]
-
-
-def node_id_of(word: bytes) -> NodeId:
-    """Return a node id, or raise the error that RedisRaft has for an invalid one."""
-    if not (word.isdigit() and 0 < int(word[:11]) < 1 << 31):
-        raise ReplyError("ERR", "invalid node id")
-    return int(word)
-
-
-# RAFT.CLUSTER, RAFT.NODE and RAFT.SERVER: they show and change the members of the cluster.
-#
-# INIT, JOIN, ADD and REMOVE have the names, replies and errors of RedisRaft. RAFT SERVER LIST is a command of
-# uhaha, a Raft framework for Go.
-
-
-CLUSTER_HELP: Final = (
+_HELP: Final = (
+    "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END",
+    "    Download a snapshot of the data. Use the program `respraft backup`, which sends these commands.",
     "CLUSTER INIT [<cluster-id>]",
     "    Create a cluster that has only this node. Return 'OK <cluster-id>'. The default id is random.",
     "CLUSTER JOIN <host:port> [<host:port> ...] [ID <node-id>] [LEARNER]",
     "    Join the cluster that has a member with this client address. Return OK when this node has caught",
     "    up and has a vote. A learner receives all data and has no vote.",
-)
-NODE_HELP: Final = (
+    "EVENTS [<count>] [JSON]",
+    "    Return the last events of this node, the newest one at the end. Repeated log lines are one event.",
+    "LEADER",
+    "    Return the client address of the leader as this node knows it, or nil. The leader may have changed",
+    "    since.",
     "NODE ADD <node-id>|0 <host:port> [LEARNER]",
     "    Add the node that has this client address. 0 chooses an id that was never used. Return the node's",
     "    id and the cluster's id.",
@@ -85,7 +47,62 @@ NODE_HELP: Final = (
     "    Remove a node. Its id is never used again. This also removes a node that is still catching up.",
     "SERVER LIST",
     "    Return id, client address, role and voter of each member.",
+    "SNAPSHOT NOW",
+    "    Write the state of this node to disk, and remove the log entries that it contains. Entries that",
+    "    connected followers still need stay. The node does this by itself after raft.compact_bytes of log.",
+    "    Return OK when done.",
+    "SNAPSHOT LIST",
+    "    Return the states that this node keeps, the present one first: the last log entry that each of them",
+    "    contains on disk, its size, and the nodes that receive a snapshot of it.",
+    "STATUS",
+    "    Return the state of this node, and of the cluster as this node sees it. Only the leader knows the",
+    "    match_index of a member; other nodes return nil. INFO raft has more fields.",
+    "TRANSFER_LEADER [<node-id>]",
+    "    Transfer leadership to the node with this id. Without an id, the leader chooses the voter with the",
+    "    longest log. Return OK when the new leader leads. If this takes longer than an election timeout,",
+    "    return 'ERR transfer timed out'; then the old leader may still lead.",
 )
+
+
+def raft_command(
+    name: str, *, complexity: str, admin: bool = False, arguments: Sequence[dict[str, Any]] = ()
+) -> Callable[[Function], Function]:
+    """Define a RAFT command under both spellings (`own_command`).
+
+    Args:
+        name: The subcommand.
+        complexity: The complexity that COMMAND DOCS shows.
+        admin: Whether the command changes the cluster or the node.
+        arguments: Descriptions for COMMAND DOCS (`documentation.argument`). The function checks their number.
+    """
+    flags = NO_SCRIPT | LOADING | STALE | (ADMIN if admin else 0)
+
+    def define(function: Function) -> Function:
+        for full_name, length in ((f"RAFT|{name}", 2), (f"RAFT.{name}", 1)):
+            arity = -length if arguments else length
+            own_command(full_name, complexity=complexity, arguments=arguments, arity=arity, flags=flags)(
+                function
+            )
+        return function
+
+    return define
+
+
+def split_name(args: Args) -> tuple[str, list[bytes]]:
+    """Return the command's name as errors spell it, and its arguments."""
+    if args[0].upper() == b"RAFT":
+        return f"raft|{args[1].decode().lower()}", args[2:]
+    return args[0].decode().lower(), args[1:]
+
+
+def node_id_of(arg: bytes) -> NodeId:
+    """Return a node id, or raise the error that RedisRaft has for an invalid one."""
+    if not (arg.isdigit() and 0 < int(arg[:11]) < 1 << 31):
+        raise ReplyError("ERR", "invalid node id")
+    return int(arg)
+
+
+# -- Members ---------------------------------------------------------------------------------------
 
 
 @raft_command(
@@ -114,20 +131,20 @@ NODE_HELP: Final = (
 )
 def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
     """Create a cluster that has only this node, or join an existing cluster."""
-    name, words = split_words(args)
-    word, rest = _subcommand(name, words)
-    if word == "INIT":
+    name, arguments = split_name(args)
+    subcommand, rest = _subcommand(name, arguments)
+    if subcommand == "INIT":
         if len(rest) > 1:
             raise wrong_arity(f"{name}|init")
         return server.cluster.found(_text(rest[0]) if rest else "")
-    if word == "JOIN":
+    if subcommand == "JOIN":
         rest, options = _options(rest, {b"ID": 1, b"LEARNER": 0})
         if not rest:
             raise wrong_arity(f"{name}|join")
         node_id = node_id_of(options[b"ID"][0]) if b"ID" in options else NOBODY
         addresses = [_address(each) for each in rest]
         return server.cluster.join(addresses, node_id, voter=b"LEARNER" not in options)
-    raise _unknown(name, word)
+    raise _unknown(name, subcommand)
 
 
 @raft_command(
@@ -142,22 +159,22 @@ def cluster(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply
 )
 def node(server: ServerView, client: ClientView, args: list[bytes]) -> Reply | Deferred:
     """Add, list, move, promote and remove members of the cluster."""
-    name, words = split_words(args)
-    word, rest = _subcommand(name, words)
-    if word == "ADD":
+    name, arguments = split_name(args)
+    subcommand, rest = _subcommand(name, arguments)
+    if subcommand == "ADD":
         return _add(server, name, rest)
-    if word == "LIST" and not rest:
+    if subcommand == "LIST" and not rest:
         return [_member_row(server, member) for member in server.stats.raft_status().members]
-    if word == "MOVE" and len(rest) in (2, 3):
+    if subcommand == "MOVE" and len(rest) in (2, 3):
         peer, moved_client = _address(rest[1]), _address(rest[2]) if len(rest) > 2 else ""
         return server.cluster.change(MoveMember(node_id_of(rest[0]), peer, moved_client), _ok)
-    if word == "PROMOTE" and len(rest) == 1:
+    if subcommand == "PROMOTE" and len(rest) == 1:
         return server.cluster.change(PromoteMember(node_id_of(rest[0])), _ok)
-    if word == "REMOVE" and len(rest) == 1:
+    if subcommand == "REMOVE" and len(rest) == 1:
         return server.cluster.change(RemoveMember(node_id_of(rest[0])), _ok)
-    if word in ("LIST", "MOVE", "PROMOTE", "REMOVE"):
-        raise wrong_arity(f"{name}|{word.lower()}")
-    raise _unknown(name, word)
+    if subcommand in ("LIST", "MOVE", "PROMOTE", "REMOVE"):
+        raise wrong_arity(f"{name}|{subcommand.lower()}")
+    raise _unknown(name, subcommand)
 
 
 @raft_command(
@@ -167,10 +184,10 @@ def node(server: ServerView, client: ClientView, args: list[bytes]) -> Reply | D
 )
 def server_list(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """List the members of the cluster."""
-    name, words = split_words(args)
-    word, rest = _subcommand(name, words)
-    if word != "LIST" or rest:
-        raise _unknown(name, word)
+    name, arguments = split_name(args)
+    subcommand, rest = _subcommand(name, arguments)
+    if subcommand != "LIST" or rest:
+        raise _unknown(name, subcommand)
     status = server.stats.raft_status()
     return [
         {
@@ -227,38 +244,38 @@ def _ok(_done: ChangeDone) -> Reply:
     return OK
 
 
-def _subcommand(name: str, words: list[bytes]) -> tuple[str, list[bytes]]:
-    if not words:
+def _subcommand(name: str, arguments: list[bytes]) -> tuple[str, list[bytes]]:
+    if not arguments:
         raise wrong_arity(name)
-    return _text(words[0]).upper(), words[1:]
+    return _text(arguments[0]).upper(), arguments[1:]
 
 
-def _unknown(name: str, word: str) -> ReplyError:
-    return ReplyError("ERR", f"unknown subcommand '{word[:32]}' of {name}. Try RAFT.HELP.")
+def _unknown(name: str, subcommand: str) -> ReplyError:
+    return ReplyError("ERR", f"unknown subcommand '{subcommand[:32]}' of {name}. Try RAFT.HELP.")
 
 
-def _options(words: list[bytes], known: dict[bytes, int]) -> tuple[list[bytes], dict[bytes, list[bytes]]]:
-    """Separate the options from the other words. `known` says how many words follow each option."""
+def _options(arguments: list[bytes], known: dict[bytes, int]) -> tuple[list[bytes], dict[bytes, list[bytes]]]:
+    """Separate the options from the other arguments. `known` says how many arguments follow each option."""
     rest: list[bytes] = []
     options: dict[bytes, list[bytes]] = {}
     place = 0
-    while place < len(words):
-        option = words[place].upper()
+    while place < len(arguments):
+        option = arguments[place].upper()
         place += 1
         if option not in known:
-            rest.append(words[place - 1])
+            rest.append(arguments[place - 1])
             continue
         end = place + known[option]
-        if option in options or end > len(words):
+        if option in options or end > len(arguments):
             raise syntax_error()
-        options[option] = words[place:end]
+        options[option] = arguments[place:end]
         place = end
     return rest, options
 
 
-def _incarnation(word: bytes) -> int:
+def _incarnation(arg: bytes) -> int:
     try:
-        number = int(word, 16)
+        number = int(arg, 16)
     except ValueError:
         number = 0
     if not 0 < number < 1 << 64:
@@ -266,8 +283,8 @@ def _incarnation(word: bytes) -> int:
     return number
 
 
-def _address(word: bytes) -> str:
-    text = _text(word)
+def _address(arg: bytes) -> str:
+    text = _text(arg)
     try:
         parse_address(text)
     except ConfigError as error:
@@ -275,35 +292,11 @@ def _address(word: bytes) -> str:
     return text
 
 
-def _text(word: bytes) -> str:
-    return word.decode("ascii", "replace")
+def _text(arg: bytes) -> str:
+    return arg.decode("ascii", "replace")
 
 
-_HELP: Final = (
-    "BACKUP BEGIN [STALE] | FILES | READ <name> <offset> <size> | END",
-    "    Download a snapshot of the data. Use the program `respraft backup`, which sends these commands.",
-    *CLUSTER_HELP,
-    "EVENTS [<count>] [JSON]",
-    "    Return the last events of this node, the newest one at the end. Repeated log lines are one event.",
-    "LEADER",
-    "    Return the client address of the leader as this node knows it, or nil. The leader may have changed",
-    "    since.",
-    *NODE_HELP,
-    "SNAPSHOT NOW",
-    "    Write the state of this node to disk, and remove the log entries that it contains. Entries that",
-    "    connected followers still need stay. The node does this by itself after raft.compact_bytes of log.",
-    "    Return OK when done.",
-    "SNAPSHOT LIST",
-    "    Return the states that this node keeps, the present one first: the last log entry that each of them",
-    "    contains on disk, its size, and the nodes that receive a snapshot of it.",
-    "STATUS",
-    "    Return the state of this node, and of the cluster as this node sees it. Only the leader knows the",
-    "    match_index of a member; other nodes return nil. INFO raft has more fields.",
-    "TRANSFER_LEADER [<node-id>]",
-    "    Transfer leadership to the node with this id. Without an id, the leader chooses the voter with the",
-    "    longest log. Return OK when the new leader leads. If this takes longer than an election timeout,",
-    "    return 'ERR transfer timed out'; then the old leader may still lead.",
-)
+# -- Status, leader and snapshots ------------------------------------------------------------------
 
 
 @raft_command("LEADER", complexity="O(1)")
@@ -349,7 +342,7 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
 )
 def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
     """Transfer leadership to a node, or to the voter with the longest log."""
-    name, arguments = split_words(args)
+    name, arguments = split_name(args)
     if len(arguments) > 1:
         raise wrong_arity(name)
     return server.cluster.transfer_leadership(node_id_of(arguments[0]) if arguments else NOBODY)
@@ -369,7 +362,7 @@ def transfer_leader(server: ServerView, _client: ClientView, args: list[bytes]) 
 )
 def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply | Deferred:
     """Write the state to disk and remove the log entries that it contains, or list the states on disk."""
-    name, arguments = split_words(args)
+    name, arguments = split_name(args)
     if len(arguments) != 1:
         raise wrong_arity(name)
     match arguments[0].upper():

@@ -7,7 +7,7 @@ from respraft.engine.documentation import argument
 from respraft.engine.numbers import parse_int64
 from respraft.resp.errors import syntax_error, wrong_arity
 from respraft.resp.replies import OK
-from respraft.server.commands.raft import raft_command, split_words
+from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 
 _ARGUMENTS: Final = [
@@ -42,11 +42,11 @@ _ARGUMENTS: Final = [
 )
 def backup(server: ServerView, client: ClientView, args: list[bytes]) -> LocalReply:
     """Download a snapshot of the data. Use `respraft backup`, which sends this command."""
-    name, words = split_words(args)
-    if not words:
+    name, arguments = split_name(args)
+    if not arguments:
         raise wrong_arity(name)
     backups = server.backups
-    match [words[0].upper(), *words[1:]]:
+    match [arguments[0].upper(), *arguments[1:]]:
         case [b"BEGIN"]:
             # Any read is a barrier.
             return Ask(lambda _replies: backups.begin(client), reads=[[b"DBSIZE"]])

@@ -6,7 +6,7 @@ from respraft.engine.definition import Args
 from respraft.engine.documentation import argument
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, Verbatim
-from respraft.server.commands.raft import raft_command, split_words
+from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.events import EVENTS_MAX
 
@@ -22,9 +22,9 @@ from respraft.server.stats.events import EVENTS_MAX
 )
 def events(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Get the last events that this node has logged, as text or as JSON."""
-    _, words = split_words(args)
-    as_json = bool(words) and words[-1].upper() == b"JSON"
-    numbers = words[: len(words) - as_json]
+    _, arguments = split_name(args)
+    as_json = bool(arguments) and arguments[-1].upper() == b"JSON"
+    numbers = arguments[: len(arguments) - as_json]
     if len(numbers) > 1:
         raise syntax_error()
     if numbers and not (numbers[0].isdigit() and 0 < int(numbers[0][:9]) <= EVENTS_MAX):

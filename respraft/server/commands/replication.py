@@ -35,7 +35,7 @@ def role(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("SLAVEOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)
 def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Accept only NO ONE, which does nothing. RAFT.CLUSTER JOIN adds a node to a cluster."""
-    if [word.lower() for word in args[1:]] == [b"no", b"one"]:
+    if [arg.lower() for arg in args[1:]] == [b"no", b"one"]:
         return OK
     raise ReplyError(
         "ERR", "nodes are no replicas of each other. To add this node to a cluster, use RAFT.CLUSTER JOIN"

@@ -2,6 +2,7 @@
 
 Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
 master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
+Subscribers learn of a new leader through `+switch-master`.
 """
 
 import asyncio
@@ -20,6 +21,11 @@ from respraft.server.stats.status import MemberStatus, NodeStatus
 
 MASTER_NAME: Final = b"mymaster"
 """The name that most clients are configured with. The cluster's id works as well."""
+
+CHANNEL: Final = b"+switch-master"
+
+LOOK_S: Final = 0.1
+"""How often this node looks who leads, while somebody has subscribed to anything."""
 
 _HELP: Final = (
     "CKQUORUM <master-name>",
@@ -199,15 +205,6 @@ def _instance(status: NodeStatus, member: MemberStatus, role: bytes) -> dict[byt
         b"role-reported": role,
         b"role-reported-time": b"0",
     }
-
-
-# `+switch-master`: tells subscribers in Sentinel mode that another node leads.
-
-
-CHANNEL: Final = b"+switch-master"
-
-LOOK_S: Final = 0.1
-"""How often this node looks who leads, while somebody has subscribed to anything."""
 
 
 class SwitchMasterEvents:

@@ -1,10 +1,10 @@
 """The commands of one client: from received bytes to groups of commands, and from replies back to bytes.
 
     bytes ──> parser ──> queue ──> group ──> replica ──> replies ──> one write
-                                     └─ LOCAL commands are executed here, when no group is in flight
+                                     └─ Local commands are executed here, when no group is in flight
 
 **Order.** A client has at most one group in flight. Its later commands wait in the queue. So replies leave in
-the order of the commands. A group ends before a LOCAL command, because that may change the connection
+the order of the commands. A group ends before a local command, because that may change the connection
 (SELECT, HELLO) or return facts about it. PING and ECHO are part of groups.
 
 **Speed.** All steps work on groups and not on single commands: one submission, one encoding, one write.
@@ -47,7 +47,7 @@ LIGHT_COMMANDS: Final = 64
 """A client with at most this many commands does not wait for others."""
 
 LOCAL_COMMANDS_MAX: Final = 64
-"""Maximum number of LOCAL and refused commands of one client in a turn."""
+"""Maximum number of local and refused commands of one client in a turn."""
 
 NAME_BYTES_MAX: Final = 256
 """A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
@@ -56,7 +56,7 @@ _GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send 
 
 
 class ClientConnection(ClientSocket):
-    """One client. LOCAL commands see it as a `ClientView` (`server/commands/views.py`)."""
+    """One client. Local commands see it as a `ClientView` (`server/commands/views.py`)."""
 
     def __init__(self, server: Owner, registry: Registry, client_id: int, limits: RequestLimits) -> None:
         """Wait for the transport.
@@ -88,13 +88,13 @@ class ClientConnection(ClientSocket):
         self.commands_total = 0
         self.input_bytes = 0
         self.in_flight = False
-        """True while a group or a LOCAL command of this client waits for its replies."""
+        """True while a group or a local command of this client waits for its replies."""
         self.watch = Watch()
         self.user = server.accounts.default
         self._asked_as = self.user
         """The user when the group in flight was checked. Another object now: the rules have changed."""
         self.tracking: Tracking | None = None
-        self._ask: Ask | None = None  # What the LOCAL command in flight waits for.
+        self._ask: Ask | None = None  # What the local command in flight waits for.
         self._submitted = 0  # Number of commands in the group in flight.
         self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
         self._limits = limits
@@ -284,7 +284,7 @@ class ClientConnection(ClientSocket):
     # -- Groups --------------------------------------------------------------------------------------
 
     def _proceed(self) -> None:
-        """Execute LOCAL commands, or submit the next group. There must be no group in flight."""
+        """Execute local commands, or submit the next group. There must be no group in flight."""
         queue = self._queue
         commands = queue.commands
         total = len(commands)
@@ -367,7 +367,7 @@ class ClientConnection(ClientSocket):
         return data
 
     def _run_local(self, definition: Definition | ReplyError, args: Command) -> bytes | None:
-        """Execute a LOCAL command, and return the bytes of its reply. None: the reply comes later."""
+        """Execute a local command, and return the bytes of its reply. None: the reply comes later."""
         if self.tracking is not None:
             self._server.tracking.runs_local(self, definition, args)
         if isinstance(definition, ReplyError):
@@ -380,12 +380,12 @@ class ClientConnection(ClientSocket):
         return self._conclude(reply)
 
     def _conclude(self, reply: LocalReply) -> bytes | None:
-        """Return the bytes of the reply to a LOCAL command. None: the command waits for something first."""
+        """Return the bytes of the reply to a local command. None: the command waits for something first."""
         while isinstance(reply, Ask):
             refusal = None
             if reply.awaited is None:
                 reads = [(len(reply.writes), read) for read in reply.reads]
-                size = sum([len(word) for args in (*reply.writes, *reply.reads) for word in args])
+                size = sum([len(arg) for args in (*reply.writes, *reply.reads) for arg in args])
                 refusal = self._submit(CommandGroup(self, self.database, list(reply.writes), reads, size), 1)
             else:
                 self._await(reply.awaited)

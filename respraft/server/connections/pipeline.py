@@ -6,7 +6,7 @@ Bytes are only parsed when their commands are needed, because a small command ta
 as its bytes. The work for parsing at one time is limited, because a client may send thousands of lines
 without a command.
 
-A group ends before a LOCAL command (`connection.py` says why). Its maximum number of commands depends on the
+A group ends before a local command (`connection.py` says why). Its maximum number of commands depends on the
 size of earlier replies.
 
 Commands after MULTI go to the open transaction (`collect`). If the whole transaction is already here, as from
@@ -288,7 +288,7 @@ class RequestQueue:
             alone: Put only one command into the group.
 
         Returns:
-            The group. If a LOCAL command or a refused one is at `start`: its definition, or the refusal.
+            The group. If a local command or a refused one is at `start`: its definition, or the refusal.
             And the number of commands that were taken.
         """
         queue = self.commands
@@ -373,7 +373,7 @@ class RequestQueue:
         return CommandGroup(client, client.database, [], reads, size, stale=client.stale_reads)
 
     def _whole_transaction(self, client: ClientView, start: int) -> Transaction | None:
-        """Return the transaction that begins at `start`, if it is complete and has no LOCAL commands."""
+        """Return the transaction that begins at `start`, if it is complete and has no local commands."""
         queue = self.commands
         if queue[start][0].upper() != b"MULTI" or self.transaction is not None or client.watch.revisions:
             return None

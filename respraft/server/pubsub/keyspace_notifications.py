@@ -1,4 +1,4 @@
-"""Key events: the messages that `notify-keyspace-events` asks for, as Redis publishes them.
+"""Keyspace notifications: the messages that `notify-keyspace-events` asks for, as Redis publishes them.
 
 After SET k v in database 0, subscribers get
 
@@ -79,7 +79,7 @@ def present_setting(settings: Mapping[str, int], config: ClientConfig) -> str:
 
 
 class KeyspaceNotifications(EffectReceiver):
-    """Publishes the key events of this node."""
+    """Publishes the notifications for the subscribers of this node."""
 
     def __init__(self, setting: Callable[[], str], effects: EffectQueue) -> None:
         """Publish nothing before `start`.
@@ -112,7 +112,7 @@ class KeyspaceNotifications(EffectReceiver):
         self.follow_setting()
 
     def stop(self) -> None:
-        """Publish nothing more. Used when there are no subscribers, so that key events cost nothing."""
+        """Publish nothing more. Used when there are no subscribers, so that notifications cost nothing."""
         self._publish = None
         self.follow_setting()
 

@@ -16,17 +16,17 @@ from respraft.engine.glob import PATTERN_BYTES_MAX
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.patterns import Patterns
-from respraft.server.runtime.bus import Send
+from respraft.server.runtime.bus import Send, decoded
 
 CHANNEL: Final = 0
 PATTERN: Final = 1
 SHARD_CHANNEL: Final = 2
 
 NAMES_MAX: Final = 1000
-"""Names in one notice, so that it stays short."""
+"""Names in one bus message, so that it stays short."""
 
 BUS_MESSAGE_BYTES_MAX: Final = 256 << 10
-"""Longer notices are not read. To compile the patterns of a notice takes 0.3 s at worst."""
+"""Longer bus messages are not read. To compile the patterns of a bus message takes 0.3 s at worst."""
 
 NAME_BYTES_MAX: Final = PATTERN_BYTES_MAX
 """Nodes do not tell each other longer names, so PUBLISH counts only the subscribers of its own node."""
@@ -69,7 +69,7 @@ class RemoteSubscribers:
         names: Callable[[], Iterator[Name]],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
-        """Begin without neighbours.
+        """Begin without other nodes.
 
         Args:
             send: Sends a bus message.
@@ -104,7 +104,7 @@ class RemoteSubscribers:
         self._tell_all(peer, node, _portions(self._names()))
 
     def _tell_all(self, peer: NodeId, node: _Names, portions: Iterator[list[Name]]) -> None:
-        """Send one notice in each pass, because there may be a million names."""
+        """Send one bus message in each pass, because there may be a million names."""
         portion = next(portions, None)
         if portion is not None and self._nodes.get(peer) is node:
             self._send([peer], portion)
@@ -117,11 +117,8 @@ class RemoteSubscribers:
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the numbers that a node tells. Raises ValueError if it makes no sense."""
         if len(data) > BUS_MESSAGE_BYTES_MAX:
-            return  # Older nodes send such notices if clients subscribe to many long names.
-        try:
-            changes = _decode(data)
-        except msgspec.DecodeError as error:
-            raise ValueError(str(error)) from error
+            return  # Older nodes send such bus messages if clients subscribe to many long names.
+        changes = decoded(_decode, data)
         node = self._nodes.setdefault(sender, _Names())
         for kind, name, number in changes:
             if not number:
@@ -194,7 +191,7 @@ class RemoteSubscribers:
 
 
 def _portions(names: Iterable[Name]) -> Iterator[list[Name]]:
-    """Yield names for one notice at a time."""
+    """Yield names for one bus message at a time."""
     portion: list[Name] = []
     size = 0
     for kind, name in names:

@@ -6,13 +6,18 @@ The first byte of a message is its topic, which says which part of the server ge
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
+
+import msgspec
 
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 
 Send: TypeAlias = Callable[[NodeId, bytes], None]
 """Sends a bus message to the same part of another node's server."""
+
+
+T = TypeVar("T")
 
 
 class Topic(bytes, Enum):
@@ -55,3 +60,11 @@ class Bus(BusReceiver):
 
     def _send_with(self, topic: bytes, to: NodeId, data: bytes) -> None:
         self._send(to, topic + data)
+
+
+def decoded(decode: Callable[[bytes], T], data: bytes) -> T:
+    """Decode a bus message with msgspec. Raises ValueError, as `on_bus_message` must for an invalid one."""
+    try:
+        return decode(data)
+    except msgspec.DecodeError as error:
+        raise ValueError(str(error)) from error

@@ -21,7 +21,7 @@ PASS_STEPS_MAX: Final = 8192
 number."""
 
 LOCAL_S_MAX: Final = 0.002
-"""How long a client may execute LOCAL commands in a turn. The last one may end later: INFO takes 1 ms."""
+"""How long a client may execute local commands in a turn. The last one may end later: INFO takes 1 ms."""
 
 TURN_STEPS_MIN: Final = 16
 """A turn counts as at least this many steps."""
@@ -40,7 +40,7 @@ class Waiting(Protocol):
 
 
 class Scheduler:
-    """The waiting clients of one server. See the docstring of this module."""
+    """The clients of one server that wait for their turn."""
 
     def __init__(
         self, call_soon: Callable[[Callable[[], None]], object], clock_s: Callable[[], float] = time.monotonic

@@ -56,7 +56,7 @@ class NodeView:
     last_index: int = 0
     applied_index: int = 0
     fsync_ms: float = 0.0
-    """Usual duration of a write to the log lately."""
+    """Usual duration of the recent writes to the log."""
     clock_ms: int = 0
     """Difference to the clock of the program that asks."""
     disk_free_bytes: int = 1 << 60
@@ -161,11 +161,11 @@ def _why_nothing_works(voters: Sequence[NodeView], majority: int) -> str:
             f"The cluster needs {majority} of its {len(voters)} voting nodes, and has only {up}. Reads and "
             "writes wait. Start the missing nodes. If they are lost for ever, see `respraft recover`."
         )
-    cuts = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(voters))
+    broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(voters))
     return (
         "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts longer, "
         "the nodes cannot reach each other"
-        f"{f' (nodes {cuts})' if cuts else ''}: check the network and the firewalls between their peer "
+        f"{f' (nodes {broken})' if broken else ''}: check the network and the firewalls between their peer "
         "addresses."
     )
 

@@ -126,8 +126,8 @@ class DiskWatch:
             self._slow = False
             _log.info("the disk of %s is fast again: a write to the log takes %.0f ms", self._path, took_ms)
 
-    def _tell(self, word: bytes) -> None:
-        command = [b"SHORTAGE", word, b"%d" % self._node_id()]
+    def _tell(self, subcommand: bytes) -> None:
+        command = [b"SHORTAGE", subcommand, b"%d" % self._node_id()]
         self._waits = self._submit(CommandGroup(self, 0, [command], [], 0)) is None
 
 

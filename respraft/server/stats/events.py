@@ -67,7 +67,7 @@ class EventLog(logging.Handler):
         logging.getLogger(_NAME).addHandler(self)
 
     def emit(self, record: logging.LogRecord) -> None:
-        """See `logging.Handler`. Threads may log, and the caller holds the lock."""
+        """Threads may log, and the caller holds the lock."""
         source = record.name.removeprefix(f"{_NAME}.")
         if source in _LEFT_OUT:
             return

@@ -12,7 +12,7 @@ from typing import TypeAlias
 from prometheus_client import CollectorRegistry
 from prometheus_client.metrics_core import HistogramMetricFamily
 
-RankIndex: TypeAlias = tuple[Sequence[tuple[str, float]], float]
+Buckets: TypeAlias = tuple[Sequence[tuple[str, float]], float]
 """For a histogram: the bounds, each with the number of values up to there, and the sum of the values."""
 
 
@@ -52,10 +52,10 @@ class CountedHistogram:
         self._name = name
         self._documentation = documentation
         self._label = label
-        self._counts: Mapping[str, RankIndex] = {}
+        self._counts: Mapping[str, Buckets] = {}
         registry.register(self)
 
-    def set(self, counts: Mapping[str, RankIndex]) -> None:
+    def set(self, counts: Mapping[str, Buckets]) -> None:
         """Show these numbers from now on, by the value of the label."""
         self._counts = counts
 

@@ -37,7 +37,7 @@ REGISTRY: Final = CollectorRegistry()
 before_render: Final[list[Callable[[], None]]] = []
 """Functions that set gauges. `render` calls them in order."""
 
-# Bucket bounds in seconds, from the values of a fast machine to values that certainly show a fault.
+# Bucket bounds in seconds, from the values of a fast host to values that certainly show a fault.
 _LATENCY_BUCKETS: Final = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0)
 _DISK_BUCKETS: Final = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0)
 _LOOP_BUCKETS: Final = (0.0001, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 2.0)
@@ -89,7 +89,7 @@ LEADER_CHANGES: Final = Counter(
     "round trip times, fsync times and event loop lag.",
     registry=REGISTRY,
 )
-HANDOVERS: Final = Counter(
+LEADER_TRANSFERS: Final = Counter(
     "respraft_handovers_total",
     "Number of times that this leader began to hand leadership over (begun), and that another node then led "
     "(done). This happens with RAFT.TRANSFER_LEADER, and when a leader is stopped. If done is lower than "
@@ -97,8 +97,8 @@ HANDOVERS: Final = Counter(
     ["outcome"],
     registry=REGISTRY,
 )
-HANDOVERS_BEGUN: Final = HANDOVERS.labels("begun")
-HANDOVERS_DONE: Final = HANDOVERS.labels("done")
+LEADER_TRANSFERS_BEGUN: Final = LEADER_TRANSFERS.labels("begun")
+LEADER_TRANSFERS_DONE: Final = LEADER_TRANSFERS.labels("done")
 COMMIT_INDEX: Final = Gauge(
     "respraft_commit_index",
     "Last log index that is committed, which means on the disks of a majority. It counts entries, not "

@@ -108,8 +108,8 @@ def redacted(args: Args) -> Args:
         return [args[0], *[REDACTED] * (len(args) - 1)]
     if name not in (b"HELLO", b"CONFIG"):
         return args
-    secret = {at + after for at, word in enumerate(args) for after in _SECRETS.get(word.lower(), ())}
-    return [REDACTED if at in secret else word for at, word in enumerate(args)]
+    secret = {at + after for at, arg in enumerate(args) for after in _SECRETS.get(arg.lower(), ())}
+    return [REDACTED if at in secret else arg for at, arg in enumerate(args)]
 
 
 def shortened(args: Args) -> list[bytes]:
@@ -120,9 +120,9 @@ def shortened(args: Args) -> list[bytes]:
     return shown
 
 
-def _beginning(word: bytes) -> bytes:
-    more = len(word) - BYTES_SHOWN
-    return word if more <= 0 else b"%b... (%d more bytes)" % (word[:BYTES_SHOWN], more)
+def _beginning(arg: bytes) -> bytes:
+    more = len(arg) - BYTES_SHOWN
+    return arg if more <= 0 else b"%b... (%d more bytes)" % (arg[:BYTES_SHOWN], more)
 
 
 def _shown(args: Args) -> Args:

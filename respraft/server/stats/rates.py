@@ -6,8 +6,6 @@ from respraft.server.stats.status import Counters
 
 
 class Rates:
-    """Somebody calls `tick` once a second."""
-
     def __init__(self, totals: Callable[[], Counters], clock_s: Callable[[], float]) -> None:
         """Begin without counts.
 
@@ -24,7 +22,7 @@ class Rates:
         self._last_s = clock_s()
 
     def tick(self) -> None:
-        """Note what was counted since the last call."""
+        """Note what was counted since the last call. The server calls this once a second."""
         now_s, totals = self._clock_s(), self._read()
         if now_s > self._last_s:
             self.counted, self.seconds = totals.since(self._totals), now_s - self._last_s

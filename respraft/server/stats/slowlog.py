@@ -1,7 +1,7 @@
 """What was slow on this node: SLOWLOG and the events of LATENCY.
 
 The log does not say which client has sent a command. So a slow command gets its client afterwards, when the
-node answers a client that has sent these words.
+node answers a client that has sent the same arguments.
 """
 
 from collections import deque
@@ -80,7 +80,7 @@ class SlowLog:
         self._number = 0
         self._call_soon = call_soon
         self.without_client: dict[tuple[bytes, ...], list[SlowCommand]] = {}
-        """The slow commands of this turn whose clients are not known yet, by their words."""
+        """The slow commands of this turn whose clients are not known yet, by their arguments."""
         self.meter.on_slow = self._add
         self.configure()
 

@@ -98,7 +98,7 @@ class NodeStatus:
     fsync_max_us: int
     fsync_avg_us: int
     fsync_recent_us: int
-    """Median of the last writes, or the age of the present write if that is higher. 0: no write lately."""
+    """Median of the last writes, or the age of the present write if that is higher. 0: no recent write."""
     log_file_bytes: int
     disk_free_bytes: int
     disk_full: bool
@@ -145,7 +145,7 @@ class DatabaseSize:
 
     keys: int
     expires: int
-    """Keys that have a deadline."""
+    """Keys that have a TTL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,7 +166,7 @@ class Counters:
     evicted_bytes: int = 0
     """What the row cache has dropped. The keys are still on disk."""
     expired_keys: int = 0
-    """Keys that this node has deleted, or taken fields from, because of their deadlines."""
+    """Keys that this node has deleted, or taken fields from, because they expired."""
     hits: int = 0
     """Keys that reads of this node's clients have found."""
     misses: int = 0

@@ -5,7 +5,7 @@ import logging
 import msgspec
 import pytest
 
-from respraft.monitoring.cluster_events import BUS_MESSAGE_BYTES_MAX, TOLD_MAX, ClusterEvents
+from respraft.monitoring.cluster_events import BUS_MESSAGE_BYTES_MAX, SENT_MAX, ClusterEvents
 from respraft.server.stats.events import EVENTS_MAX, EventLog
 
 NODES = (1, 2, 3)
@@ -82,13 +82,13 @@ def test_the_events_of_a_removed_node_are_forgotten() -> None:
     assert not world.nodes[1].last(1, NODES)
 
 
-def test_many_long_events_fit_into_a_notice() -> None:
+def test_many_long_events_fit_into_a_bus_message() -> None:
     world = World()
     for number in range(EVENTS_MAX):
         world.log(1, number, f"{number} " + "\U0001f600" * 2000)
     world.send()
     assert len(world.seen_by(1)) == EVENTS_MAX
-    assert len(world.seen_by(2)) == TOLD_MAX
+    assert len(world.seen_by(2)) == SENT_MAX
 
 
 @pytest.mark.parametrize(
@@ -98,6 +98,6 @@ def test_events_that_no_node_sends_are_refused(changes: dict[str, object]) -> No
     event = {"time_ms": 1, "level": "INFO", "source": "raft", "text": "", "count": 1, "since_ms": 1}
     events = World().nodes[1]
     events.on_bus_message(2, msgspec.msgpack.encode([event]))
-    for data in ([{**event, **changes}], [event] * (TOLD_MAX + 1), ["x" * BUS_MESSAGE_BYTES_MAX]):
+    for data in ([{**event, **changes}], [event] * (SENT_MAX + 1), ["x" * BUS_MESSAGE_BYTES_MAX]):
         with pytest.raises(ValueError, match="it has"):
             events.on_bus_message(2, msgspec.msgpack.encode(data))

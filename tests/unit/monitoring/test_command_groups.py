@@ -1,4 +1,4 @@
-"""The commands of a family together, as Prometheus gets them."""
+"""The commands of a command group together, as Prometheus gets them."""
 
 from respraft.engine.command_stats import Usage
 from respraft.monitoring.collector import GroupTimes, histogram
@@ -13,7 +13,7 @@ def usage(calls: int, us: int) -> Usage:
     return used
 
 
-def test_a_family_has_the_calls_of_its_commands() -> None:
+def test_a_command_group_has_the_calls_of_its_commands() -> None:
     families = GroupTimes(COMMANDS.commands)
     used = {"get": usage(5, 3), "set": usage(2, 10), "xgroup": usage(1, 9), "shortage": usage(1, 1)}
     totals = families.totals(used)

@@ -169,7 +169,7 @@ def test_a_report_is_passed_on_once() -> None:
         msgspec.msgpack.encode([Report(NodeView(2, "", state=UP, role="x" * REPORTS_BYTES_MAX))]),
     ],
 )
-def test_an_invalid_notice_is_refused(data: bytes) -> None:
+def test_an_invalid_bus_message_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="it has"):
         World().nodes[1].on_bus_message(2, data)
 

@@ -63,7 +63,7 @@ def test_the_page_shows_all_members_and_the_verdict() -> None:
     assert "If node 2 or node 3 runs" in figures["findings"][-1]
 
 
-def test_strangers_see_no_address_and_no_event() -> None:
+def test_unauthenticated_visitors_see_no_address_and_no_event() -> None:
     page = Page()
     page.log.handle(logging.LogRecord("respraft.raft", logging.INFO, "", 0, "node 1 leads", (), None))
     assert page.figures()["events"][0]["text"] == "node 1 leads"
@@ -136,7 +136,7 @@ def visitors(
     return lambda host, authorization: found.admits(host, site, authorization)
 
 
-def test_without_a_password_only_this_machine_sees_everything() -> None:
+def test_without_a_password_only_this_host_sees_everything() -> None:
     admits = visitors("")
     assert admits("127.0.0.1", "")
     assert not admits("10.0.0.9", "")
@@ -158,7 +158,7 @@ def test_without_a_password_only_this_machine_sees_everything() -> None:
         ("localhost.:7201", False),
     ],
 )
-def test_without_a_password_a_page_of_the_internet_cannot_read_the_events(site: str, admitted: bool) -> None:
+def test_without_a_password_another_website_cannot_read_the_events(site: str, admitted: bool) -> None:
     assert visitors("", site=site)("127.0.0.1", "") is admitted
     assert visitors("", site=site)("127.0.0.1", login("default", "x")) is admitted
     assert visitors("secret", site=site)("127.0.0.1", login("default", "secret"))

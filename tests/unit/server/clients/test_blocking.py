@@ -1,4 +1,4 @@
-"""Clients that wait for a key, and what their waiting costs."""
+"""Blocked clients, and what they cost."""
 
 import asyncio
 import random
@@ -75,7 +75,7 @@ class Node:
         """The event loop makes no pass, so groups and effects wait."""
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
         loop = cast(asyncio.AbstractEventLoop, self.loop)
-        self.room = BlockedClients(
+        self.blocked = BlockedClients(
             self,
             self._effects,
             loop,
@@ -94,7 +94,7 @@ class Node:
         args = [word.encode() for word in shlex.split(line)]
         definition = lookup(args[0])
         assert definition is not None
-        reply = self.room.wait(client or FakeClient(self._clients), 0, definition, args)
+        reply = self.blocked.wait(client or FakeClient(self._clients), 0, definition, args)
         self.finish()
         if not self.stands_still:
             self.sleep(BARRIER_PAUSE_S)
@@ -118,9 +118,9 @@ class Node:
         self.finish()
 
     def deliver_effects(self) -> None:
-        """Give the room the effects so far, although the event loop stands still."""
+        """Give the blocked clients the effects so far, although the event loop stands still."""
         effects, self.keyspace.effects = self.keyspace.effects, []
-        self.room.on_effects(effects)
+        self.blocked.on_effects(effects)
 
     def go_on(self) -> None:
         """Let the event loop make its passes again."""
@@ -156,7 +156,7 @@ class Node:
 
         self._submitted.append(group.client)
         self.loop.call_soon(execute)
-        self.room.submitted(group)
+        self.blocked.submitted(group)
         return None
 
     def withdraw(self, client: Client) -> bool:
@@ -178,7 +178,7 @@ def code_of(reply: Deferred) -> str:
     return reply.reply.code
 
 
-def test_a_client_that_waits_for_a_stream_is_only_tried_when_there_is_an_entry() -> None:
+def test_a_blocked_client_for_a_stream_is_only_tried_when_there_is_an_entry() -> None:
     node = Node()
     reply = node.wait("XREAD BLOCK 0 STREAMS s $")
     assert node.tries == 1  # To learn what `$` means.
@@ -191,7 +191,7 @@ def test_a_client_that_waits_for_a_stream_is_only_tried_when_there_is_an_entry()
 def test_a_client_gets_nothing_from_a_stream_that_it_may_not_read_any_more() -> None:
     node, client = Node(), FakeClient(1)
     reply = node.wait("XREAD BLOCK 0 STREAMS s $", client)
-    client.user = User(b"alice")  # Without any rights.
+    client.user = User(b"alice")  # Without any permissions.
     node("XADD s 1-1 a b")
     assert isinstance(reply.reply, ReplyError) and reply.reply.code == "NOPERM"
 
@@ -336,7 +336,7 @@ def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
     replies = [node.wait("XREAD BLOCK 0 STREAMS s $") for _ in range(2 * TRIES_MAX + 1)]
     node.tries, node.stands_still = 0, True
     node("XADD s 1-1 a b")
-    node.room.on_effects(node.keyspace.effects)
+    node.blocked.on_effects(node.keyspace.effects)
     assert node.tries == TRIES_MAX
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -387,7 +387,7 @@ def test_clients_that_take_many_elements_are_tried_in_portions() -> None:
     replies = [node.wait(f"BLMPOP 0 1 a LEFT COUNT {count}") for _ in range(3)]
     node.stands_still = True
     node("RPUSH a" + " x" * 3 * count)
-    node.room.on_effects(node.keyspace.effects)
+    node.blocked.on_effects(node.keyspace.effects)
     assert node.tries == 1
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -399,7 +399,7 @@ def test_queues_wait_for_the_next_pass_if_the_others_have_taken_long() -> None:
     replies = [node.wait(f"BLPOP {key} 0") for key in "abc"]
     node.stands_still, node.look_s = True, 2 * SERVE_S_MAX
     node("RPUSH a 1", "RPUSH b 1", "RPUSH c 1")
-    node.room.on_effects(node.keyspace.effects)
+    node.blocked.on_effects(node.keyspace.effects)
     assert node.tries == 1
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -431,7 +431,7 @@ def test_no_client_waits_while_there_is_an_element_for_it(seed: int) -> None:
         elif step != "leave":
             (node.push if step == "push" else node)(rng.choice(_WRITES))
         elif clients:
-            node.room.leave(rng.choice(clients)[0])
+            node.blocked.leave(rng.choice(clients)[0])
         node.finish()
         for _, line, reply in clients:
             if not reply.resolved and not node.stands_still:
@@ -498,7 +498,7 @@ def test_a_new_client_does_not_block_on_a_key_whose_wrong_type_is_acknowledged(l
     node = node_for(line)
     node.behind = ["SET high x"]
     assert code_of(node.wait(line.format(0))) == "WRONGTYPE"
-    assert not node.room
+    assert not node.blocked
 
 
 @pytest.mark.parametrize("line", [line for line, _ in _ALL])
@@ -507,7 +507,7 @@ def test_a_new_client_gets_no_error_for_a_key_that_has_the_right_type_again(line
     node("SET high x")
     node.behind = ["DEL high", *(_GROUPS if line.startswith("X") else [])]
     assert not node.wait(line.format(0)).resolved
-    assert len(node.room) == 1
+    assert len(node.blocked) == 1
 
 
 def test_a_new_consumer_is_not_ended_by_an_old_state_without_its_group() -> None:
@@ -546,7 +546,7 @@ def test_a_timeout_gives_no_nil_while_the_element_is_still_in_the_list() -> None
     node.behind, node.stands_still = ["RPUSH a x"], True
     node.sleep(1)
     node.loop.soon.pop()()  # The barrier.
-    node.room.leave(client)
+    node.blocked.leave(client)
     node.go_on()
     assert (first.reply, second.reply) == (None, [b"a", b"x"])
 
@@ -555,7 +555,7 @@ def test_client_unblock_gives_a_new_client_no_nil_after_an_acknowledged_push() -
     node, client = Node(), FakeClient(100)
     node.behind, node.stands_still = ["RPUSH a x"], True
     reply = node.wait("BLPOP a 0", client)
-    assert node.room.unblock(client, None)
+    assert node.blocked.unblock(client, None)
     node.go_on()
     assert reply.reply == [b"a", b"x"]
 
@@ -585,7 +585,7 @@ def test_a_blocked_client_needs_one_barrier_and_then_nothing(line: str) -> None:
     node.wait(line.format(0))
     for _ in range(5):
         node.sleep(CHECK_S)
-    assert node.tries + node.barriers == 1 and len(node.room) == 1
+    assert node.tries + node.barriers == 1 and len(node.blocked) == 1
     assert node.keyspace.machine.digest() == state
 
 
@@ -603,14 +603,14 @@ def test_workers_of_a_busy_queue_need_one_try_for_each_element_and_few_barriers(
 def test_clients_count_as_blocked_without_a_pause_unless_very_many_arrive() -> None:
     node = Node()
     for _ in range(2):
-        before = len(node.room)
+        before = len(node.blocked)
         for number in range(1, BARRIERS_AT_ONCE + 3):
             node.stands_still = True
             node.wait("BLPOP a 0")
             node.go_on()
-            assert len(node.room) == before + min(number, BARRIERS_AT_ONCE)
+            assert len(node.blocked) == before + min(number, BARRIERS_AT_ONCE)
         node.sleep(BARRIER_PAUSE_S)
-        assert len(node.room) == before + BARRIERS_AT_ONCE + 2
+        assert len(node.blocked) == before + BARRIERS_AT_ONCE + 2
         for _ in range(2 * BARRIERS_AT_ONCE):
             node.sleep(BARRIER_PAUSE_S)
 
@@ -637,7 +637,7 @@ def assert_nobody_takes_entries(node: Node) -> None:
     node.refusal = None
     node("XADD s 9-1 a b")
     node.sleep(CHECK_S)
-    assert node.keyspace("XPENDING s g - + 10") == [] and not node.room
+    assert node.keyspace("XPENDING s g - + 10") == [] and not node.blocked
 
 
 @pytest.mark.parametrize(
@@ -706,12 +706,12 @@ def test_the_try_of_a_client_that_is_unblocked_is_withdrawn() -> None:
     node.stands_still = True
     node("RPUSH a x")
     node.deliver_effects()
-    node.room.unblock(client, None)
+    node.blocked.unblock(client, None)
     node.go_on()
     assert reply.reply is NULL_ARRAY and node.keyspace("LLEN a") == 1
 
 
-def test_a_new_client_whose_user_has_lost_its_rights_does_not_block() -> None:
+def test_a_new_client_whose_user_has_lost_its_permissions_does_not_block() -> None:
     node, client = Node(), FakeClient(100)
     node.stands_still = True
     reply = node.wait("BLPOP a 0", client)

@@ -12,11 +12,11 @@ from respraft.server.commands import multi
 from tests.unit.server.commands.fakes import FakeServer
 
 
-def test_a_transaction_with_too_many_words_is_refused() -> None:
+def test_a_transaction_with_too_many_arguments_is_refused() -> None:
     transaction = Transaction(0)
     definition = lookup(b"DEL")
     assert definition is not None
-    with patch.object(module, "WORDS_MAX", 10):
+    with patch.object(module, "ARGUMENTS_MAX", 10):
         assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
         assert transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) is QUEUED
         refusal = transaction.add(definition, [b"DEL", b"a", b"b"])
@@ -45,7 +45,7 @@ def test_exec_runs_no_local_command_that_the_rules_forbid_by_now() -> None:
     definition = server.table.named(b"config|set")
     assert definition is not None
     transaction.add(definition, b"CONFIG SET timeout 7".split())
-    server.caller.user = User(b"alice")  # Without any rights.
+    server.caller.user = User(b"alice")  # Without any permissions.
     [refused] = server.run(b"EXEC")  # type: ignore[misc]
     assert isinstance(refused, ReplyError) and refused.code == "NOPERM"
     assert server.config.client.idle_timeout_s != 7

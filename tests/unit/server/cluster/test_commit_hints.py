@@ -54,7 +54,7 @@ def test_only_effects_that_clients_wait_for_are_reported() -> None:
     assert not nodes.is_reported(STRING_EVENT)
 
 
-def test_a_client_that_waits_again_and_again_causes_one_notice() -> None:
+def test_a_client_that_blocks_again_and_again_causes_one_hint() -> None:
     nodes = Nodes()
     for kinds in (LIST_EVENT, 0) * 3:
         nodes.listen(kinds)
@@ -62,7 +62,7 @@ def test_a_client_that_waits_again_and_again_causes_one_notice() -> None:
 
 
 @pytest.mark.parametrize("kinds", [LIST_EVENT, 0])
-def test_an_interest_lasts_as_long_as_clients_wait(kinds: int) -> None:
+def test_a_hint_lasts_as_long_as_clients_wait(kinds: int) -> None:
     nodes = Nodes()
     nodes.listen(LIST_EVENT)
     nodes.listen(kinds)
@@ -71,6 +71,6 @@ def test_an_interest_lasts_as_long_as_clients_wait(kinds: int) -> None:
     assert nodes.is_reported(LIST_EVENT) == bool(kinds)
 
 
-def test_a_notice_that_makes_no_sense_is_refused() -> None:
+def test_a_bus_message_that_makes_no_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="1 bytes instead of 4"):
         Nodes().leader.on_bus_message(2, b"x")

@@ -49,7 +49,7 @@ def test_two_voters_that_differ_are_not_judged() -> None:
 
 
 @pytest.mark.parametrize("wrong", [{1}, {1, 2}, {4, 5}, {1, 3}])
-def test_nodes_with_wrong_states_do_not_hand_leadership_to_each_other_for_ever(wrong: set[int]) -> None:
+def test_nodes_with_wrong_states_do_not_transfer_leadership_to_each_other_forever(wrong: set[int]) -> None:
     voters = (1, 2, 3, 4, 5)
     failed = dict.fromkeys(voters, 0)
     leader = min(wrong)

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from respraft import version as build
-from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, ConsistencyCheck, Told
+from respraft.server.cluster.consistency_check import KEPT, UNREADABLE, ConsistencyCheck, Digest
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.cluster.test_replaced_state import Standin
 
@@ -20,7 +20,7 @@ WRONG = b"w" * 16
 
 
 def notice(index: int, digest: bytes, version: str = build.VERSION) -> bytes:
-    return msgspec.msgpack.encode(Told(version, index, digest))
+    return msgspec.msgpack.encode(Digest(version, index, digest))
 
 
 @pytest.fixture

@@ -88,11 +88,12 @@ def test_kill_closes_the_clients_of_all_nodes() -> None:
     assert cluster.run(b"CLIENT KILL ID 2002") == 1
     assert cluster.run(b"CLIENT KILL 10.0.0.3:1") is OK
     assert str(cluster.run(b"CLIENT KILL 10.0.0.9:1")) == "ERR No such client"
+    assert [node.killed for node in cluster.nodes.values()] == [[], [2002], [1003]]
     assert cluster.run(b"CLIENT KILL USER default") == 8
     assert [node.killed for node in cluster.nodes.values()] == [
         [2001, 3001],
         [1002, 2002, 3002],
-        [1003, 1003, 2003, 3003],
+        [1003, 2003, 3003],
     ]
 
 
@@ -106,7 +107,7 @@ def test_unblock_ends_the_wait_of_a_client_of_another_node() -> None:
 
 
 @pytest.mark.parametrize("end", ["time", "link"])
-def test_a_node_that_stands_still_is_left_out(end: str) -> None:
+def test_a_node_that_stalls_is_left_out(end: str) -> None:
     cluster = Cluster()
     cluster.nodes[3].hangs = True
     node = cluster.nodes[1]
@@ -121,6 +122,6 @@ def test_a_node_that_stands_still_is_left_out(end: str) -> None:
     assert len(reply.reply.text.splitlines()) == 6
 
 
-def test_a_notice_without_sense_is_refused() -> None:
+def test_a_bus_message_without_sense_is_refused() -> None:
     with pytest.raises(ValueError, match="Expected"):
         Cluster().nodes[1].fanout.on_bus_message(2, b"\x01")

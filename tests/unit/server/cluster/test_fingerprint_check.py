@@ -192,7 +192,7 @@ def test_only_the_last_entries_are_remembered():
     assert known == [None, last - ENTRIES_KEPT, last, None]
 
 
-def test_a_notice_that_no_node_sends_is_refused():
+def test_a_bus_message_that_no_node_sends_is_refused():
     with pytest.raises(ValueError, match="Expected"):
         Checks(cluster_of()).of[1].on_bus_message(2, b"\x00")
 

@@ -12,7 +12,7 @@ import msgspec
 from respraft.replica.answer import Refusal
 from respraft.replica.conf_change import AddMember, RemoveMember
 from respraft.resp.replies import OK
-from respraft.server.cluster.consistency_check import ConsistencyCheck, Told
+from respraft.server.cluster.consistency_check import ConsistencyCheck, Digest
 from respraft.storage.state_directory import is_marked_wrong, mark_wrong
 from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import member
@@ -33,7 +33,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
     cluster = Cluster()
     cluster.ask(1, "SET key value")
     leader, node = cluster.leader(), cluster.followers()[0]
-    told: list[Told] = []
+    told: list[Digest] = []
     scans: list[Future[Iterator[tuple[bytes, bytes]]]] = []
 
     def scan() -> Future[Iterator[tuple[bytes, bytes]]]:
@@ -44,7 +44,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
         news = asyncio.Event()
 
         def tell(_peer: int, notice: bytes) -> None:
-            told.append(msgspec.msgpack.decode(notice, type=Told))
+            told.append(msgspec.msgpack.decode(notice, type=Digest))
             news.set()
 
         comparing = ConsistencyCheck(cast(Any, Standin(node, tmp_path)), send=tell, scan=scan)
@@ -59,7 +59,7 @@ def test_a_state_that_another_one_has_replaced_is_not_judged(tmp_path: Path) -> 
         cluster.settle()
         for other in {1, 2, 3} - {node.id}:
             comparing.on_bus_message(
-                other, msgspec.msgpack.encode(Told(first.version, first.index, b"right"))
+                other, msgspec.msgpack.encode(Digest(first.version, first.index, b"right"))
             )
         assert not node.replica.status().state_is_wrong
         comparing.close()

@@ -121,7 +121,7 @@ def test_a_node_whose_link_has_ended_does_not_count() -> None:
 
 
 @pytest.mark.parametrize("data", [b"x", b"123456789", b"\xff" * 8])
-def test_a_notice_that_makes_no_sense_is_refused(data: bytes) -> None:
+def test_a_bus_message_that_makes_no_sense_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="it has .*log index"):
         Nodes().waits.on_bus_message(2, data)
 

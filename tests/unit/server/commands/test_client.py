@@ -155,7 +155,7 @@ def test_kill_in_its_old_form_may_hit_the_caller() -> None:
     assert server.caller.closes
 
 
-def test_flags() -> None:
+def test_client_info_shows_the_flags_that_commands_set() -> None:
     server = FakeServer()
     assert server.run(b"CLIENT NO-EVICT on") is OK
     assert lines_of(server.run(b"CLIENT INFO"))[0]["flags"] == "e"

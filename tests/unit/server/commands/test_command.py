@@ -46,7 +46,7 @@ def test_list_and_its_filters() -> None:
     assert server.run(b"COMMAND LIST FILTERBY MODULE json") == []
 
 
-def test_getkeys() -> None:
+def test_getkeys_returns_the_keys_of_a_command() -> None:
     server = FakeServer()
     assert server.run(b"COMMAND GETKEYS get a") == [b"a"]
     assert server.run(b"COMMAND GETKEYS MSET a b c d") == [b"a", b"c"]

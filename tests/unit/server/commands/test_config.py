@@ -133,7 +133,7 @@ def test_only_subscribers_have_limits_of_their_own_for_unread_bytes() -> None:
     assert "Other clients share client.output_buffer_bytes_max" in str(reply)
 
 
-def test_patterns() -> None:
+def test_config_get_matches_patterns() -> None:
     server = FakeServer()
     assert server.run(b"CONFIG GET MAXM?MORY *memory-p* nope?") == {
         b"maxmemory": b"0",
@@ -179,7 +179,7 @@ def test_defaults_are_those_of_redis() -> None:
         (b"maxmemory 100mb", "data is limited by the disk and not by memory, so only 0 is possible"),
         (
             b"maxmemory-policy allkeys-lru",
-            "keys are never evicted. Give keys a deadline instead, for example with SET and EX",
+            "keys are never evicted. Give keys a TTL instead, for example with SET and EX",
         ),
         (b"port 80", "change it in the configuration file of this node, and start the node again"),
         (b"maxclients 2000000", "client.max_clients is 2000000; it must be between 1 and 1000000"),

@@ -7,7 +7,7 @@ import pytest
 
 from respraft.config import ConfigError
 from respraft.config.loader import load
-from respraft.server.commands.config import rewrite
+from respraft.server.commands.settings import rewrite
 
 TEXT = """\
 # Comments stay.

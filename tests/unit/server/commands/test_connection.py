@@ -32,7 +32,7 @@ def test_hello_switches_the_protocol_for_its_own_reply() -> None:
     assert server.caller.name == b"bob"
 
 
-def test_who_sends_a_password_learns_that_there_is_none() -> None:
+def test_auth_says_that_no_password_is_configured() -> None:
     assert str(FakeServer().run(b"AUTH secret")) == (
         "ERR AUTH <password> called without any password configured for the default user. "
         "Are you sure your configuration is correct?"
@@ -70,7 +70,7 @@ def test_hello_refused_changes_nothing(line: bytes, error: str) -> None:
     assert server.caller.name == b""
 
 
-def test_select() -> None:
+def test_select_changes_the_database_of_the_connection() -> None:
     server = FakeServer()
     assert server.wire(b"SELECT 15") == b"+OK\r\n"
     assert server.caller.database == 15

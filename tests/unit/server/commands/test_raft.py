@@ -11,13 +11,13 @@ from tests.unit.server.commands.fakes import STATUS, FakeServer, member
 
 
 @pytest.mark.parametrize("line", [b"RAFT.LEADER", b"RAFT LEADER", b"raft leader"])
-def test_leader(line: bytes) -> None:
+def test_leader_returns_the_client_address_or_nil(line: bytes) -> None:
     assert FakeServer().run(line) == b"127.0.0.1:7001"
     assert FakeServer(status=replace(STATUS, leader_id=0, leader_addr=None)).run(line) is None
 
 
 @pytest.mark.parametrize("line", [b"RAFT.STATUS", b"RAFT STATUS", b"raft.status"])
-def test_status(line: bytes) -> None:
+def test_status_has_the_fields_of_the_node_and_its_members(line: bytes) -> None:
     assert FakeServer(status=replace(STATUS, members=(member(2),))).run(line) == {
         b"node_id": 1,
         b"replaces": None,
@@ -93,7 +93,7 @@ def test_status_is_a_map_in_resp3_and_names_with_values_in_resp2() -> None:
         (b"RAFT TRANSFER_LEADER 2147483647", 2147483647),
     ],
 )
-def test_transfer_leader(line: bytes, to: int) -> None:
+def test_transfer_leader_asks_for_the_named_node_or_the_best_voter(line: bytes, to: int) -> None:
     server = FakeServer()
     assert server.run(line) is OK
     assert server.cluster.asked == [("transfer", to)]
@@ -132,7 +132,7 @@ def test_snapshot_now_replies_when_it_is_done(line: bytes) -> None:
 
 
 @pytest.mark.parametrize("line", [b"RAFT.SNAPSHOT LIST", b"RAFT SNAPSHOT list"])
-def test_snapshot_list(line: bytes) -> None:
+def test_snapshot_list_describes_the_state_on_disk(line: bytes) -> None:
     assert FakeServer().run(line) == [
         {
             b"id": 2,
@@ -153,5 +153,5 @@ def test_snapshot_list(line: bytes) -> None:
         (b"RAFT.SNAPSHOT LATER", b"-ERR syntax error\r\n"),
     ],
 )
-def test_snapshot_errors(line: bytes, reply: bytes) -> None:
+def test_snapshot_refuses_wrong_arguments(line: bytes, reply: bytes) -> None:
     assert FakeServer().wire(line) == reply

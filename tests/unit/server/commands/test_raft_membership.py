@@ -36,7 +36,7 @@ def test_init_and_join(spelling: bytes) -> None:
 
 
 @pytest.mark.parametrize("spelling", [b"RAFT.", b"raft "])
-def test_changes(spelling: bytes) -> None:
+def test_node_subcommands_ask_for_their_change(spelling: bytes) -> None:
     server = FakeServer()
     assert resolved(server.run(spelling + b"NODE REMOVE 2")) == OK
     assert resolved(server.run(spelling + b"NODE PROMOTE 3")) == OK
@@ -87,7 +87,7 @@ def test_an_operator_adds_a_node_by_its_client_address() -> None:
         (b"RAFT.SERVER ADD", "unknown subcommand 'ADD'"),
     ],
 )
-def test_refusals(line: bytes, said: str) -> None:
+def test_wrong_arguments_change_no_member(line: bytes, said: str) -> None:
     server = FakeServer()
     reply = server.run(line)
     assert isinstance(reply, ReplyError) and reply.code == "ERR"
@@ -95,7 +95,7 @@ def test_refusals(line: bytes, said: str) -> None:
     assert server.cluster.asked == []
 
 
-def test_lists() -> None:
+def test_lists_show_each_member_with_its_role() -> None:
     learner = replace(member(4), voter=False, becoming="voter")
     server = FakeServer(status=replace(STATUS, members=(member(1), learner)))
     rows = server.run(b"RAFT.NODE LIST")

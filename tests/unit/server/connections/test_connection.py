@@ -238,7 +238,7 @@ def test_a_reply_may_come_later_than_the_commands_that_it_needs(peer: Peer) -> N
 
 def test_a_read_is_refused_if_the_rules_change_before_its_answer(peer: Peer) -> None:
     peer.send("SET a 1", "GET a")
-    peer.connection.user = User(b"alice")  # Without any rights.
+    peer.connection.user = User(b"alice")  # Without any permissions.
     peer.connection.renew_check()
     peer.answer(OK, b"1")  # The write was checked when it ran.
     assert peer.take() == b"+OK\r\n-NOPERM this user has no permissions to run the 'get' command\r\n"
@@ -535,7 +535,7 @@ def test_other_transactions_with_one_command_stay_transactions(peer: Peer, line:
     assert [args[0] for args in writes + [args for _, args in reads]] == [TRANSACTION]
 
 
-def test_commands_of_a_transaction_that_are_alike_keep_their_places(peer: Peer) -> None:
+def test_uniform_commands_of_a_transaction_keep_their_places(peer: Peer) -> None:
     sets = [f"SET a {number}" for number in range(UNIFORM_MAX + 1)]
     lines = ["GET a", *sets, "INCR a", *sets[:UNIFORM_MIN], "SET a 1 EX 5", "INCR a"]
     peer.send("MULTI", *lines, "EXEC")
@@ -784,7 +784,7 @@ def test_a_reply_does_not_wait_for_invalidations_that_go_to_another_connection(p
     assert peer.take() == b"+OK\r\n"
 
 
-def test_the_socket_of_a_client_that_waits_is_read_so_that_its_end_is_noticed(peer: Peer) -> None:
+def test_the_socket_of_a_blocked_client_is_read_so_that_its_end_is_noticed(peer: Peer) -> None:
     peer.send("RAFT.LEADER")
     line = "ECHO " + "x" * 993
     peer.send(*[line] * 200)

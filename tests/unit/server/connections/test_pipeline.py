@@ -77,7 +77,7 @@ def test_a_group_alone_is_one_command() -> None:
     ("command", "writes", "reads"),
     [(SMALL, [SMALL] * 10, []), (READ, [], [(0, READ)] * 10)],
 )
-def test_commands_that_are_alike_are_one_group(
+def test_uniform_commands_are_one_group(
     command: list[bytes], writes: list[list[bytes]], reads: list[tuple[int, list[bytes]]]
 ) -> None:
     queue = make_queue()

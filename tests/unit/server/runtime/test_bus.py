@@ -1,4 +1,4 @@
-"""Notices between the servers of nodes."""
+"""The bus between the servers of nodes, and what they say of their subscribers."""
 
 import msgspec
 import pytest
@@ -19,10 +19,10 @@ from respraft.server.runtime.bus import Bus, Topic
 
 
 def pair(names: list[Name]) -> tuple[RemoteSubscribers, list[bytes]]:
-    """Return what node 2 knows of a node with subscribers to these names, and the notices that it got."""
-    notices: list[bytes] = []
+    """Return what node 2 knows of a node with subscribers to these names, and the messages that it got."""
+    messages: list[bytes] = []
     sender = RemoteSubscribers(
-        send=lambda _to, data: notices.append(data),
+        send=lambda _to, data: messages.append(data),
         count=lambda *_: 1,
         names=lambda: iter(names),
         call_soon=lambda call: call(),
@@ -31,12 +31,12 @@ def pair(names: list[Name]) -> tuple[RemoteSubscribers, list[bytes]]:
         send=lambda *_: None, count=lambda *_: 0, names=lambda: iter([]), call_soon=lambda _: None
     )
     sender.link_up(2)
-    for data in notices:
+    for data in messages:
         receiver.on_bus_message(1, data)
-    return receiver, notices
+    return receiver, messages
 
 
-def test_a_notice_gets_to_the_same_part_of_the_other_server() -> None:
+def test_a_message_gets_to_the_same_part_of_the_other_server() -> None:
     sent: list[tuple[NodeId, bytes]] = []
     bus = Bus(lambda to, data: sent.append((to, data)))
     own = RemoteSubscribers(
@@ -53,7 +53,7 @@ def test_a_notice_gets_to_the_same_part_of_the_other_server() -> None:
         bus.on_bus_message(2, b"s")
 
 
-def test_a_notice_of_a_newer_release_is_ignored() -> None:
+def test_a_bus_message_of_a_newer_release_is_ignored() -> None:
     Bus(lambda *_: None).on_bus_message(2, b"?something")
 
 
@@ -78,11 +78,11 @@ def test_patterns_are_known_as_long_as_a_node_has_subscribers() -> None:
     assert set(remote.names(PATTERN)) == set()
 
 
-def test_long_names_are_told_in_several_notices() -> None:
+def test_long_names_are_told_in_several_messages() -> None:
     names = {b"%d" % number + b"x" * (NAME_BYTES_MAX - 3) for number in range(100)}
-    receiver, notices = pair([(CHANNEL, name) for name in [*names, b"x" * (NAME_BYTES_MAX + 1)]])
+    receiver, messages = pair([(CHANNEL, name) for name in [*names, b"x" * (NAME_BYTES_MAX + 1)]])
     assert set(receiver.names(CHANNEL)) == names
-    assert max(map(len, notices)) < BUS_MESSAGE_BYTES_MAX
+    assert max(map(len, messages)) < BUS_MESSAGE_BYTES_MAX
 
 
 def test_a_node_cannot_fill_the_memory_of_others_with_names(monkeypatch: pytest.MonkeyPatch) -> None:

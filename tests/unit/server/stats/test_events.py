@@ -110,5 +110,5 @@ def test_the_command_names_the_possible_counts(words: bytes) -> None:
     assert FakeServer().wire(b"RAFT.EVENTS " + words) == b"-ERR count must be a number from 1 to 100\r\n"
 
 
-def test_the_command_refuses_unknown_words() -> None:
+def test_the_command_refuses_unknown_arguments() -> None:
     assert FakeServer().wire(b"RAFT.EVENTS 5 XML") == b"-ERR syntax error\r\n"

@@ -1,4 +1,4 @@
-"""Clients that have not logged in, and clients on other machines if there is no password."""
+"""Clients that have not logged in, and clients on other hosts if there is no password."""
 
 import asyncio
 import gc
@@ -255,7 +255,7 @@ def test_new_clients_replace_those_without_the_password_and_no_others() -> None:
     serving(PASSWORD, scenario)
 
 
-def test_without_a_password_only_clients_on_the_same_machine_are_served() -> None:
+def test_without_a_password_only_clients_on_the_same_host_are_served() -> None:
     def scenario(server: Server) -> None:
         for host in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):
             assert Client(server, host).says("ECHO a") == b"$1\r\na\r\n"
@@ -270,7 +270,7 @@ def test_without_a_password_only_clients_on_the_same_machine_are_served() -> Non
     serving(config(), scenario)
 
 
-def test_other_machines_are_served_with_the_password_or_in_a_trusted_network() -> None:
+def test_other_hosts_are_served_with_the_password_or_in_a_trusted_network() -> None:
     def with_password(server: Server) -> None:
         assert Client(server, REMOTE).says("AUTH pa55", "ECHO a") == b"+OK\r\n$1\r\na\r\n"
 

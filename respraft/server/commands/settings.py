@@ -1,0 +1,191 @@
+"""The settings of one node that CONFIG shows, changes and writes to the file, under Redis's names.
+
+Redis has settings for things that are always the same here. CONFIG SET accepts their present value, so that
+programs which set them work. It refuses other values, and says why.
+
+A new setting needs one line in `SETTINGS`. Settings of the whole cluster are in `commands/internal.py`.
+"""
+
+import os
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple, NoReturn
+
+import tomlkit
+
+from respraft.commands.internal import INT32_MAX, Limits, parse_setting, refused
+from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
+from respraft.config.loader import parse
+from respraft.keyspace.record import DATABASES
+from respraft.resp.errors import ReplyError
+from respraft.server.pubsub.keyspace_notifications import normal_form
+from respraft.storage.directory import new_file
+
+_DURABLE: Final = "every write is on disk before its reply, and nothing else is possible"
+_ENDS: Final = "each script ends within a second, so other clients never wait longer, and nobody need stop it"
+_MAJORITY: Final = "a majority of the nodes has each write before its reply"
+_NO_EVICTION: Final = "keys are never evicted. Give keys a TTL instead, for example with SET and EX"
+_IN_FILE: Final = "change it in the configuration file of this node, and start the node again"
+_SHARED_LIMIT: Final = (
+    "only the class pubsub has limits of its own. Other clients share client.output_buffer_bytes_max, which "
+    "is in the configuration file"
+)
+
+_SUBSCRIBER_KEYS: Final = ("subscriber_bytes_max", "subscriber_soft_bytes_max", "subscriber_soft_s")
+_SIZE: Final = Limits(0, 1 << 64, is_size=True)
+
+
+class Setting(NamedTuple):
+    """One setting."""
+
+    show: Callable[[Config], str | int]
+    """Returns the present value."""
+    change: Callable[[str, bytes, Config], Config]
+    """Takes the setting's name, a new value and the present configuration. Returns the configuration with the
+    new value, or raises ReplyError."""
+    keys: tuple[str, ...] = ()
+    """The keys in the section [client] that CONFIG REWRITE writes."""
+
+
+def _fixed(show: Callable[[Config], str | int], reason: str = _IN_FILE) -> Setting:
+    """Describe a setting that only has its present value."""
+
+    def change(name: str, value: bytes, config: Config) -> Config:
+        if value.lower() != str(show(config)).encode().lower():
+            raise refused(name, reason)
+        return config
+
+    return Setting(show, change)
+
+
+def _always(value: str | int, reason: str) -> Setting:
+    return _fixed(lambda _config: value, reason)
+
+
+def _immutable(value: str | int) -> Setting:
+    """Describe a setting that Redis cannot change either, not even to its present value."""
+
+    def change(name: str, _value: bytes, _config: Config) -> NoReturn:
+        raise refused(name, "can't set immutable config")
+
+    return Setting(lambda _config: value, change)
+
+
+def _client_number(key: str, limits: Limits) -> Setting:
+    """Describe a number that is `key` in the section [client] of the configuration."""
+
+    def change(name: str, value: bytes, config: Config) -> Config:
+        return _with_client(config, name, **{key: parse_setting(name, value, limits)})
+
+    return Setting(lambda config: getattr(config.client, key), change, (key,))
+
+
+def _with_client(config: Config, name: str, **values: Any) -> Config:
+    try:
+        return replace(config, client=replace(config.client, **values))
+    except ConfigError as error:
+        raise refused(name, str(error)) from None
+
+
+def _change_notifications(name: str, value: bytes, config: Config) -> Config:
+    letters = value.decode("latin-1")
+    if not set(letters) <= set(KEY_EVENT_LETTERS):
+        raise refused(name, f"Invalid event class character. Use '{KEY_EVENT_LETTERS}'.")
+    return _with_client(config, name, notify_keyspace_events=letters)
+
+
+def _change_memory(name: str, value: bytes, config: Config) -> Config:
+    if parse_setting(name, value, _SIZE):
+        raise refused(name, "data is limited by the disk and not by memory, so only 0 is possible")
+    return config
+
+
+def _show_output_limits(config: Config) -> str:
+    hard, soft, seconds = (getattr(config.client, key) for key in _SUBSCRIBER_KEYS)
+    return f"normal 0 0 0 slave 0 0 0 pubsub {hard} {soft} {seconds}"
+
+
+def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
+    """Take four words for each class of clients: its name, hard limit, soft limit and seconds."""
+    words = value.split()
+    if len(words) % 4:
+        raise refused(name, "Wrong number of arguments in buffer limit configuration.")
+    for start in range(0, len(words), 4):
+        kind, *numbers = words[start : start + 4]
+        if kind.lower() not in (b"normal", b"slave", b"replica", b"pubsub"):
+            raise refused(name, "Invalid client class specified in buffer limit configuration.")
+        try:
+            limits = list(map(partial(parse_setting, name), numbers, (_SIZE, _SIZE, Limits(0, INT32_MAX))))
+        except ReplyError:
+            reason = "Error in hard, soft or soft_seconds setting in buffer limit configuration."
+            raise refused(name, reason) from None
+        if kind.lower() == b"pubsub":
+            config = _with_client(config, name, **dict(zip(_SUBSCRIBER_KEYS, limits, strict=True)))
+        elif any(limits):
+            raise refused(name, _SHARED_LIMIT)
+    return config
+
+
+SETTINGS: Final = {
+    "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
+    "appendfsync": _always("always", _DURABLE),
+    "appendonly": _always("yes", _DURABLE),
+    "bind": _fixed(lambda config: parse_address(config.client.listen)[0]),
+    "busy-reply-threshold": _always(5000, _ENDS),
+    "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),
+    "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),
+    "cluster-enabled": _immutable("no"),  # Clients would use the protocol of Redis Cluster.
+    "daemonize": _immutable("no"),
+    "databases": _immutable(DATABASES),
+    "dir": _fixed(lambda config: str(config.node.data_dir)),
+    "io-threads": _immutable(1),
+    "latency-monitor-threshold": _client_number("latency_threshold_ms", Limits(0, INT32_MAX)),
+    "lua-time-limit": _always(5000, _ENDS),
+    "maxclients": _client_number("max_clients", Limits(1, (1 << 32) - 1)),
+    "maxmemory": Setting(lambda _config: 0, _change_memory),
+    "maxmemory-clients": _always(0, _NO_EVICTION),
+    "maxmemory-eviction-tenacity": _always(10, _NO_EVICTION),
+    "maxmemory-policy": _always("noeviction", _NO_EVICTION),
+    "maxmemory-samples": _always(5, _NO_EVICTION),
+    "min-replicas-to-write": _always(0, _MAJORITY),
+    "min-slaves-to-write": _always(0, _MAJORITY),
+    "notify-keyspace-events": Setting(
+        lambda config: normal_form(config.client.notify_keyspace_events),
+        _change_notifications,
+        ("notify_keyspace_events",),
+    ),
+    "port": _fixed(lambda config: parse_address(config.client.listen)[1]),
+    "protected-mode": _fixed(lambda config: "no" if config.client.trust_network else "yes"),
+    "proto-max-bulk-len": _fixed(lambda config: config.client.bulk_bytes_max),
+    "replicaof": _immutable(""),
+    "requirepass": _fixed(lambda config: "(hidden)" if config.client.requirepass else ""),
+    "save": _always("", "every write is on disk before its reply, so there are no snapshots by time"),
+    "slowlog-log-slower-than": _client_number("slowlog_slower_than_us", Limits(-1, INT32_MAX)),
+    "slowlog-max-len": _client_number("slowlog_max", Limits(0, 100_000)),
+    "slaveof": _immutable(""),
+    "timeout": _client_number("idle_timeout_s", Limits(0, INT32_MAX)),
+    "tracking-table-max-keys": _client_number("tracking_keys_max", Limits(0, 1 << 40)),
+}
+"""The settings by name, sorted. Those that have no meaning here are missing."""
+
+
+def rewrite(path: Path, section: str, values: Mapping[str, Any]) -> None:
+    """Write those values of a section that differ from those in the file. The rest of it stays as it is.
+
+    Raises:
+        OSError: The file or its directory cannot be written.
+        ConfigError: Somebody has changed the file, and it cannot be used any more.
+    """
+    path = path.resolve()  # A symbolic link stays one.
+    text = path.read_text(encoding="utf-8")
+    present = getattr(parse(text), section)
+    changed = {key: value for key, value in values.items() if value != getattr(present, key)}
+    if not changed:
+        return
+    document = tomlkit.parse(text)
+    document.setdefault(section, tomlkit.table()).update(changed)
+    with new_file(path) as file:
+        os.fchmod(file.fileno(), path.stat().st_mode)
+        file.write(document.as_string().encode())
