@@ -1,4 +1,4 @@
-"""What COMMAND INFO and COMMAND DOCS say of a command, and its syntax as people write it.
+"""What COMMAND INFO, COMMAND DOCS and the HELP subcommands say of a command, and its syntax.
 
 `redis_commands.json` has what Redis publishes about all of its commands: COMMAND DOCS, categories, tips and
 the use of keys. `make generate` writes it, so a command that Redis has needs no documentation in its
@@ -92,7 +92,7 @@ def argument(
     Args:
         name: What the argument is.
         kind: string, integer, pure-token (only the token), oneof or block.
-        token: The word before the argument.
+        token: The keyword before the argument.
         optional: Whether it may be left out.
         multiple: Whether there may be several.
         parts: The arguments that `oneof` and `block` consist of.
@@ -228,21 +228,20 @@ def _statuses(words: Iterable[str]) -> SetReply:
 
 
 def _argument_syntax(description: Mapping[str, Any]) -> str:
+    kind, flags = description["type"], description.get("flags", ())
+    token = description.get("token", "")
     parts = [_argument_syntax(part) for part in description.get("arguments", [])]
-    if description["type"] == "oneof":
-        text = " | ".join(parts)
-    elif description["type"] == "block":
-        text = " ".join(parts)
+    if kind == "oneof":
+        is_enclosed = list(flags) == ["optional"] and not token
+        value = " | ".join(parts) if is_enclosed else f"<{' | '.join(parts)}>"
+    elif kind == "block":
+        value = " ".join(parts)
     else:
-        text = "" if description["type"] == "pure-token" else description["name"]
-    text = f"{description.get('token', '')} {text}".strip()
-    flags = description.get("flags", ())
+        value = "" if kind == "pure-token" else description["name"]
+    text = f"{token} {value}".strip()
     if "multiple" in flags:
-        text += f" [{text} ...]"
+        text += f" [{text if 'multiple_token' in flags else value} ...]"
     return f"[{text}]" if "optional" in flags else text
-
-
-# The replies of CLIENT HELP and the other HELP subcommands.
 
 
 def help_reply(command: str, lines: Sequence[str]) -> Reply:

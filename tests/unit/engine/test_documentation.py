@@ -35,11 +35,16 @@ def test_every_command_is_documented(protocol: int) -> None:
         ),
         ("copy", "COPY source destination [DB destination-db] [REPLACE]"),
         ("info", "INFO [section [section ...]]"),
-        ("client|no-evict", "CLIENT NO-EVICT ON | OFF"),
+        ("client|no-evict", "CLIENT NO-EVICT <ON | OFF>"),
+        (
+            "zunion",
+            "ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] "
+            "[WITHSCORES]",
+        ),
         ("raft.status", "RAFT.STATUS"),
         (
             "raft|cluster",
-            "RAFT CLUSTER INIT [cluster-id] | JOIN address [address ...] [ID node-id] [LEARNER]",
+            "RAFT CLUSTER <INIT [cluster-id] | JOIN address [address ...] [ID node-id] [LEARNER]>",
         ),
     ],
 )

@@ -1,0 +1,68 @@
+"""The list in docs/commands.md, from the definitions of the commands."""
+
+import itertools
+from typing import Final
+
+from respraft.engine.definition import Definition
+from respraft.engine.documentation import group, published, summary, syntax
+from respraft.server.commands.table import COMMANDS
+from tools.markdown import link, table
+from tools.source import find, one_line
+
+_SYNTAX: Final = {
+    "bitfield": "BITFIELD key [GET encoding offset | SET encoding offset value | "
+    "INCRBY encoding offset increment | OVERFLOW <WRAP | SAT | FAIL>] ...",
+    "client|kill": "CLIENT KILL <ip:port | [ID client-id] [TYPE type] [USER username] [ADDR ip:port] "
+    "[LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE seconds]>",
+    "command|getkeys": "COMMAND GETKEYS command [arg ...]",
+    "command|getkeysandflags": "COMMAND GETKEYSANDFLAGS command [arg ...]",
+    "debug": "DEBUG ERROR text",
+    "replicaof": "REPLICAOF NO ONE",
+    "slaveof": "SLAVEOF NO ONE",
+}
+"""Where the arguments that Redis 7.0 publishes are unreadable, or not those that respraft takes."""
+
+
+def command_list() -> str:
+    """Return a table of contents, the commands of each group, and the refused commands."""
+    # RAFT NODE is another spelling of RAFT.NODE.
+    commands = [each for each in COMMANDS.commands if each.name != b"RAFT"]
+    commands.sort(key=lambda command: (group(command), command.name))
+    sections = {
+        name: "".join(_line(each) for command in members for each in _runnable(command))
+        for name, members in itertools.groupby(commands, key=group)
+    }
+    sections["Refused"] = _refused()
+    contents = ", ".join(map(link, sections))
+    return f"Groups: {contents}.\n" + "".join(f"\n## {name}\n\n{text}" for name, text in sections.items())
+
+
+def _runnable(command: Definition) -> list[Definition]:
+    subcommands = [each for name, each in sorted(command.subcommands.items()) if name != b"HELP"]
+    return subcommands if command.function is None else [command, *subcommands]
+
+
+def _line(command: Definition) -> str:
+    text = summary(command).rstrip(".") + "."
+    if group(command) == "raft":
+        return f"- {link(command.name.decode(), 'raft-commands.md')}: {text}\n"
+    if command.differs:
+        assert command.function is not None
+        text = "**Differs.** " + one_line(find(command.function.__module__, command.function.__name__)[2])
+    return f"- `{_SYNTAX.get(command.full_name) or syntax(command)}`{_release(command)}: {text}\n"
+
+
+def _release(command: Definition) -> str:
+    """Return the mark of a command that is newer than Redis 7.0. Valkey continues the versions of 7.2."""
+    if command.documentation is not None:
+        return ""
+    major, minor, _ = map(int, published()[command.full_name]["docs"]["since"].split("."))
+    return f" ({'Valkey' if major > 7 else 'Redis'} {major}.{minor})" if (major, minor) > (7, 0) else ""
+
+
+def _refused() -> str:
+    by_reason: dict[str, list[str]] = {}
+    for name, reason in sorted(COMMANDS.refused.items()):
+        by_reason.setdefault(reason, []).append(f"`{name.decode().replace('|', ' ')}`")
+    rows = [(", ".join(names), f"{reason}.") for reason, names in by_reason.items()]
+    return table(("commands", "the error says"), rows)

@@ -1,0 +1,34 @@
+"""The tables of metrics and of alerts."""
+
+import ast
+
+import yaml
+
+from respraft.server.stats import metrics
+from tools.markdown import table, with_code
+from tools.source import PROJECT, members, parse
+
+
+def metric_table() -> str:
+    """Return each metric of respraft with its type, its label and its help text."""
+    types = {family.name: family.type for family in metrics.REGISTRY.collect()}
+    rows = []
+    for _, statement, _ in members(parse(metrics.__name__).body):
+        match statement:
+            # A metric without values exports no label names, so they come from the source.
+            case ast.AnnAssign(
+                value=ast.Call(args=[ast.Constant(str(name)), ast.Constant(str(text)), *rest])
+            ):
+                labels = [
+                    node.value for each in rest for node in ast.walk(each) if type(node) is ast.Constant
+                ]
+                kind = types[name.removesuffix("_total")]
+                rows.append((f"`{name}`", kind, ", ".join(f"`{each}`" for each in labels), with_code(text)))
+    return table(("metric", "type", "label", "meaning"), rows)
+
+
+def alert_table() -> str:
+    """Return each alert with the advice that Prometheus shows."""
+    [group] = yaml.safe_load((PROJECT / "conf/alerts.yml").read_text(encoding="utf-8"))["groups"]
+    rows = [(rule["alert"], with_code(rule["annotations"]["description"])) for rule in group["rules"]]
+    return table(("alert", "what to do"), rows)
