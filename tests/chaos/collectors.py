@@ -11,7 +11,7 @@ import hiredis
 
 from tests.chaos.clients import Client, Command, Connection, Places, Record
 from tests.simulation import all_types
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 
 PIPELINE_MAX: Final = 4
 
@@ -20,7 +20,7 @@ class Collector(Client):
     """Adds elements to collections of all types, and takes them."""
 
     def __init__(
-        self, number: int, places: Places, record: Record, seed: int, think_s: float, elements: MemberRows
+        self, number: int, places: Places, record: Record, seed: int, think_s: float, elements: Elements
     ) -> None:
         super().__init__(number, places, record, seed, think_s)
         self._elements = elements

@@ -14,7 +14,7 @@ from tests.chaos.listeners import News, Publisher, Subscriber
 from tests.chaos.workers import Consumer, Jobs, Producer
 from tests.chaos.world import BALLAST_KEY, World
 from tests.support.accounts import Accounts
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 
 CUSTOMERS: Final = 4
 COLLECTORS: Final = 3
@@ -33,7 +33,7 @@ class Crowd:
     def __init__(self, world: World, seed: int) -> None:
         """The clients begin with `start`."""
         self._world = world
-        self._accounts, self._elements, self._jobs, self._news = Accounts(), MemberRows(), Jobs(), News()
+        self._accounts, self._elements, self._jobs, self._news = Accounts(), Elements(), Jobs(), News()
         self._queue = JobQueue()
         numbers, record, think_s = count(), world.record, world.think_s
 

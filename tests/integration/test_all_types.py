@@ -9,7 +9,7 @@ import redis
 
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 
 KILLS: Final = 2
 CLIENTS: Final = 6
@@ -22,7 +22,7 @@ JOIN_TIMEOUT_S: Final = 60.0
 class Writer:
     """A client that sends pipelines to one node until the node dies."""
 
-    def __init__(self, cluster: Cluster, node_id: int, elements: MemberRows, seed: int) -> None:
+    def __init__(self, cluster: Cluster, node_id: int, elements: Elements, seed: int) -> None:
         """Start to write."""
         self.pipelines = 0  # With all replies.
         self.errors: list[str] = []
@@ -68,7 +68,7 @@ def raw_client(cluster: Cluster, node_id: int) -> redis.Redis:
 
 
 def test_collections_lose_and_repeat_nothing_when_all_nodes_are_killed(cluster: Cluster) -> None:
-    elements = MemberRows()
+    elements = Elements()
     for kill in range(KILLS):
         writers = [
             Writer(cluster, 1 + number % 3, elements, seed=kill * CLIENTS + number)

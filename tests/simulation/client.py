@@ -27,7 +27,7 @@ from tests.simulation.machine import as_sent
 from tests.simulation.node import SimulatedNode, World
 from tests.support.accounts import Accounts, Customer
 from tests.support.accounts import Operation as AccountOperation
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 
 REGISTERS: Final = (b"r1", b"r2")
 COUNTERS: Final = (b"c1", b"c2")
@@ -41,7 +41,7 @@ NOT_EXECUTED: Final = (Refusal.NO_LEADER, Refusal.BUSY, Refusal.NO_CLUSTER, Refu
 STRINGS_DATABASES: Final = (0, 1)
 """Their commands are on strings, with the keys above."""
 ELEMENTS_DATABASE: Final = 4
-"""Its commands are those of `MemberRows`."""
+"""Its commands are those of `Elements`."""
 ACCOUNTS_DATABASE: Final = 5
 """Its operations are those of `Accounts`."""
 
@@ -130,10 +130,10 @@ def _writes(command: Command) -> bool:
     return definition.kind is Kind.WRITE
 
 
-class ChangeFeed(Protocol):
+class History(Protocol):
     """Receives the groups whose results are final."""
 
-    elements: MemberRows
+    elements: Elements
     accounts: Accounts
     jobs: Iterator[int]
     """Numbers for the jobs in queues."""
@@ -153,7 +153,7 @@ class Client:
         number: int,
         world: World,
         nodes: dict[NodeId, SimulatedNode],
-        history: ChangeFeed,
+        history: History,
         seed: int,
     ) -> None:
         self.number = number

@@ -70,7 +70,7 @@ from tests.simulation.trace import LINES_KEPT, Trace
 from tests.simulation.transfer import CHUNKS_MAX
 from tests.simulation.workers import Worker, feed
 from tests.support.accounts import Accounts
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 
 TICKS: Final = 500
 """How long the faults last by default: 5 s, which is enough for dozens of elections."""
@@ -189,7 +189,7 @@ class Simulation:
         self.linearizability = checkers.Linearizability()
         self.stale_reads = checkers.StaleReads(self.faults.drift)
         self.liveness = checkers.Liveness()
-        self.elements = MemberRows()
+        self.elements = Elements()
         self.accounts = Accounts()
         self.queues = queues.Queues()
         self.jobs = count()

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.client import as_sent
-from tests.support.elements import MemberRows
+from tests.support.elements import Elements
 from tests.unit.commands.keyspace import Keyspace
 
 
@@ -16,9 +16,9 @@ def keyspace() -> Keyspace:
 
 
 @pytest.fixture
-def elements(keyspace: Keyspace) -> MemberRows:
+def elements(keyspace: Keyspace) -> Elements:
     """Elements of acknowledged commands."""
-    elements, rng = MemberRows(), random.Random(0)
+    elements, rng = Elements(), random.Random(0)
     for _ in range(500):
         command = elements.draw(rng)
         elements.acknowledged(command, run(keyspace, command))
@@ -29,7 +29,7 @@ def run(keyspace: Keyspace, command: tuple[bytes, ...]) -> Any:
     return as_sent(keyspace.run(list(command)))
 
 
-def test_correct_collections_pass(keyspace: Keyspace, elements: MemberRows) -> None:
+def test_correct_collections_pass(keyspace: Keyspace, elements: Elements) -> None:
     elements.check(lambda command: run(keyspace, command))
 
 
@@ -48,7 +48,7 @@ def test_correct_collections_pass(keyspace: Keyspace, elements: MemberRows) -> N
         ("XADD stream * element {stream}", "more than once"),
     ],
 )
-def test_a_mistake_is_found(keyspace: Keyspace, elements: MemberRows, mistake: str, found: str) -> None:
+def test_a_mistake_is_found(keyspace: Keyspace, elements: Elements, mistake: str, found: str) -> None:
     present = {
         "hash": as_sent(keyspace("HKEYS hash"))[0],
         "list": keyspace("LINDEX list 0"),
@@ -59,7 +59,7 @@ def test_a_mistake_is_found(keyspace: Keyspace, elements: MemberRows, mistake: s
         elements.check(lambda command: run(keyspace, command))
 
 
-def test_a_refused_command_that_ran_is_found(keyspace: Keyspace, elements: MemberRows) -> None:
+def test_a_refused_command_that_ran_is_found(keyspace: Keyspace, elements: Elements) -> None:
     command = (b"SADD", b"set", b"100000")
     run(keyspace, command)
     elements.refused(command)

@@ -40,7 +40,7 @@ _COLLECTIONS: Final = {
 """By key."""
 
 
-class MemberRows:
+class Elements:
     """Several threads may use it."""
 
     def __init__(self) -> None:
