@@ -22,17 +22,18 @@ COMPILED := $(CURDIR)/build/installed
 RUN_COMPILED := env PYTHONSAFEPATH=1 PYTHONPATH=$(COMPILED):$(CURDIR)
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-# Tests run in parallel, with one process for each core. At most four: with more clusters at a time, nodes are so
-# slow that elections begin.
-PARALLEL := --numprocesses auto --maxprocesses 4 --dist worksteal
+# Tests start hundreds of nodes, and a node starts twice as fast from cached bytecode.
+unexport PYTHONDONTWRITEBYTECODE
+# tests/plugin.py chooses the number of workers.
+PARALLEL := --numprocesses auto --dist worksteal
 SEEDS ?= 1000
 MINUTES ?= 1
 TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile test test-compiled lint format bench sim mutations chaos attack applications \
-	differential redis-suite fuzz generate clean
+.PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack \
+	applications differential redis-suite fuzz generate clean
 
 help: ## List the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -45,13 +46,16 @@ cluster: $(INSTALLED) ## Start three nodes here; Ctrl-C stops them. ARGS="--port
 	exec $(BIN)/python -m respraft cluster $(ARGS)
 
 compile: export RESPRAFT_COMPILE = 1
-compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes one to three minutes
+compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes a few minutes
 	@$(RUN_COMPILED) $(BIN)/python -m respraft --version
 
-test: $(INSTALLED_TEST) ## Run all tests. ARGS="-k http" selects some; ARGS="-n 0 ..." runs one at a time
+test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
+	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)
+
+test-all: $(INSTALLED_TEST) ## Run the quick and the slow tests. ARGS="-m slow" leaves out the quick ones
 	$(BIN)/python -m pytest $(PARALLEL) $(ARGS)
 
-test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests against the compiled modules
+test-compiled: $(COMPILED)/.installed $(INSTALLED_TEST) ## Run the tests on the compiled modules. ARGS="-m compiled" selects those of CI
 	$(RUN_COMPILED) $(BIN)/python -m pytest -o pythonpath= $(PARALLEL) $(ARGS)
 
 lint: $(INSTALLED_TEST) ## Check style and types
@@ -69,7 +73,7 @@ bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against redis-server
 sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" repeats one run
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)
 
-differential: $(INSTALLED_TEST) ## Compare made-up commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
+differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
 	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
 
 redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
@@ -78,19 +82,21 @@ redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis. REDIS_SOURCE=dire
 mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put into the code; takes minutes
 	RARE_MUTATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/simulation/test_mutations.py $(ARGS)
 
-chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Cause failures in real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
+chaos: $(COMPILED)/.installed $(INSTALLED_TEST) ## Inject faults into real clusters, and write a report. MINUTES=60; ARGS="--only kill,part"
 	$(RUN_COMPILED) $(BIN)/python -m tests.chaos --minutes $(MINUTES) $(ARGS)
 
-attack: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with requests and measure what other clients notice. ARGS="--only gets,empty"
+overload: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with requests and measure what other clients notice. ARGS="--only gets,empty"
 	$(RUN_COMPILED) $(BIN)/python -m tests.overload $(ARGS)
+
+attack: overload
 
 applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
 	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/compat/applications $(ARGS)
 
-fuzz: $(INSTALLED_FUZZ) ## Search for bytes that break a node. MINUTES=60 TARGET=frames; the default target is `requests`
+fuzz: $(INSTALLED_FUZZ) ## Search for input that breaks a node. MINUTES=60 TARGET=frames; the default target is `requests`
 	$(BIN)/python -m tests.fuzz $(TARGET) -max_total_time=$$(($(MINUTES) * 60)) $(ARGS)
 
-generate: $(INSTALLED_TEST) ## Rewrite generated files: conf/respraft.toml, the command table in README.md
+generate: $(INSTALLED_TEST) ## Rewrite generated files, such as conf/respraft.toml and docs/commands.md
 	$(BIN)/python -m tools.generate
 
 clean: ## Remove .venv, build and caches, but not data/
@@ -121,7 +127,7 @@ $(INSTALLED_FUZZ): $(INSTALLED_TEST)
 	@touch $@
 
 $(COMPILED)/.installed: setup.py build_backend.py pyproject.toml $(shell find respraft -name '*.py') | $(INSTALLED)
-	@echo "Installing respraft into $(COMPILED), with compiled modules if possible. This takes one to three minutes ..." >&2
+	@echo "Installing respraft into $(COMPILED), with compiled modules if possible. This takes a few minutes ..." >&2
 	@rm -rf $(COMPILED)
 	@$(PIP) install --no-deps --target $(COMPILED) .
 	@touch $@

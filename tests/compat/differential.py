@@ -12,7 +12,7 @@ import sys
 import time
 from typing import Final
 
-from tests.conftest import NEW_SEEDS
+from tests.plugin import NEW_SEEDS
 
 TESTS: Final = ("tests/unit/commands", "tests/unit/lua", "tests/integration/test_wire.py", "-m", "hypothesis")
 SEEDS: Final = 1 << 32

@@ -8,17 +8,8 @@ import pytest
 
 from tests.integration.cluster import PATIENT, STEADY, Cluster, ClusterFactory, merged
 
-HERE: Final = Path(__file__).parent
-
 _OUTPUT_SHOWN: Final = 4000
 """Characters of each node's output that a failure shows."""
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark every test below this directory, so that `-m "not process"` leaves them out."""
-    for item in items:
-        if item.path.is_relative_to(HERE):
-            item.add_marker(pytest.mark.process)
 
 
 @pytest.hookimpl(wrapper=True)

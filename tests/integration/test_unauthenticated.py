@@ -15,8 +15,6 @@ from respraft.raft.message import HeartbeatRequest, VoteRequest
 from tests.integration.cluster import SECRET, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 
-pytestmark = pytest.mark.process
-
 NOBODY_KNOWS_IT = "a secret that nobody has"
 
 

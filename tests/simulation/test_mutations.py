@@ -6,6 +6,7 @@ Then the search takes longer, and `first` should be corrected.
 Rare errors take longer than all others together. `make mutations` also runs these.
 """
 
+import faulthandler
 import os
 from typing import Final
 
@@ -18,6 +19,8 @@ from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.simulation import TICKS
 
+pytestmark = pytest.mark.slow
+
 RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 
 
@@ -29,7 +32,11 @@ RARE_TOO: Final = os.environ.get("RARE_MUTATIONS") == "1"
 def test_the_simulator_finds_the_mutation(mutation: Mutation) -> None:
     if mutation.rare and not RARE_TOO:
         pytest.skip("rare: `make mutations`")
-    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds: {mutation.breaks}"
+    if any(mutation.found([mutation.first], ticks=TICKS)):
+        return
+    faulthandler.cancel_dump_traceback_later()  # A search is not hung: `mutation.seeds` bounds it.
+    later = range(mutation.first + 1, mutation.first + mutation.seeds)
+    assert any(mutation.found(later, ticks=TICKS)), f"not found in {mutation.seeds} seeds"
 
 
 def test_the_dry_runs_of_two_mutations_do_no_harm_by_themselves() -> None:

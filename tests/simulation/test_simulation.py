@@ -14,8 +14,11 @@ import pytest
 from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.simulation import Simulation, run_seed
 
-SEEDS: Final = range(28)
-BLOCKS: Final = 2
+SEEDS: Final = (
+    range(4),
+    pytest.param(range(4, 16), marks=pytest.mark.slow),
+    pytest.param(range(16, 28), marks=pytest.mark.slow),
+)
 
 SEEDS_THAT_FAILED: Final = (
     88,  # After a restart of all voters the log's time begins anew. The checker must allow this.
@@ -31,10 +34,10 @@ SEEDS_THAT_FAILED: Final = (
 )
 
 
-@pytest.mark.parametrize("block", range(BLOCKS))
-def test_simulated_clusters_pass_all_checks(block: int) -> None:
+@pytest.mark.parametrize("seeds", SEEDS, ids=str)
+def test_simulated_clusters_pass_all_checks(seeds: range) -> None:
     commands = entries = lives = 0
-    for seed in SEEDS[block::BLOCKS]:
+    for seed in seeds:
         result = run_seed(seed)
         assert result.passed, (
             f"seed {seed}: {result.failure or result.undecided}\n{_last(result.last_events)}"
@@ -43,17 +46,19 @@ def test_simulated_clusters_pass_all_checks(block: int) -> None:
         entries += result.entries
         lives += result.lives
     # If too few commands succeed, the checkers cannot find errors.
-    assert commands > 2_000
-    assert entries > 500
-    assert lives > 40
+    assert commands > 150 * len(seeds)
+    assert entries > 40 * len(seeds)
+    assert lives > 3 * len(seeds)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS_THAT_FAILED)
 def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
     result = run_seed(seed, overrides=WITHOUT_NEWER)
     assert result.passed, f"{result.failure or result.undecided}\n{_last(result.last_events)}"
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     first = Simulation(8123, keep_trace=None).run()
     again = Simulation(8123, keep_trace=None).run()

@@ -11,8 +11,8 @@ import pytest
 from tests.compat.applications.trial import Trial
 from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
 
-QUICK: Final = {"test_celery.py", "test_lock.py"}
-"""The modules that `make test` runs as well. The packages that they need are in the extra `test`."""
+ALWAYS: Final = {"test_celery.py", "test_lock.py"}
+"""The modules that `make test-all` runs as well. The packages that they need are in the extra `test`."""
 
 _ALL: Final = os.environ.get("ALL_APPLICATIONS") == "1"
 
@@ -23,14 +23,7 @@ _OUTPUT_SHOWN: Final = 8000
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
     """Leave out the modules whose packages only `make applications` installs."""
     name = collection_path.name
-    return True if name.startswith("test_") and name not in QUICK and not _ALL else None
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark every test below this directory, so that `-m "not process"` leaves them out."""
-    for item in items:
-        if item.path.is_relative_to(Path(__file__).parent):
-            item.add_marker(pytest.mark.process)
+    return True if name.startswith("test_") and name not in ALWAYS and not _ALL else None
 
 
 @pytest.fixture

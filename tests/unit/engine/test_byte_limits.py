@@ -8,7 +8,6 @@ import tracemalloc
 
 import pytest
 
-from respraft import version
 from respraft.commands import list_handoff
 from respraft.commands.registry import lookup
 from respraft.engine import context, executor, sliced_reads
@@ -24,9 +23,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state import RocksStateStore
 
-pytestmark = pytest.mark.skipif(
-    version.kind() == "compiled", reason="these tests lower the limits, which mypyc compiles in as constants"
-)
+pytestmark = pytest.mark.interpreted("these tests lower the limits, which mypyc compiles in as constants")
 
 NOON = 1_700_000_000_000
 LIMIT = 1 << 20

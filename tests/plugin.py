@@ -1,0 +1,96 @@
+"""The pytest plugin of all tests: which tests are quick, which tools they need, and Hypothesis's settings.
+
+`pyproject.toml` loads it and describes the markers. `docs/testing.md` says how to choose them.
+
+Hypothesis draws the same examples in each run. No example fails for having taken long, because that says
+something of the host and nothing of the code.
+"""
+
+import gc
+import os
+import shutil
+from importlib.util import find_spec
+from typing import Final
+
+import pytest
+from hypothesis import HealthCheck, settings
+
+from respraft import version
+
+PROCESS: Final = ("tests/integration/", "tests/compat/")
+"""Tests that start real servers. They get the marker `process`, and also `slow` unless they have `quick`."""
+
+COMPILED: Final = (
+    "tests/project/test_build.py",
+    "tests/unit/commands/",
+    "tests/unit/engine/",
+    "tests/unit/lua/",
+    "tests/integration/test_consistency.py",
+    "tests/integration/test_consistency_check.py",
+    "tests/integration/test_failover.py",
+    "tests/integration/test_poison.py",
+)
+"""Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""
+
+WORKERS_MAX: Final = 4
+"""With more clusters at a time, nodes are so slow that elections begin."""
+
+NEW_SEEDS: Final = "new-seeds"
+"""The profile of `make differential`: --hypothesis-seed decides the examples."""
+
+settings.register_profile(
+    "respraft", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("respraft")
+settings.register_profile(
+    NEW_SEEDS, settings.get_profile("respraft"), derandomize=False, database=None, print_blob=False
+)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--quick", action="store_true", help="leave out slow tests, unless a path, -k or -m selects tests"
+    )
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Use one worker more than there are cores, because many tests wait."""
+    return min((os.cpu_count() or 1) + 1, WORKERS_MAX)
+
+
+@pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Add the markers that follow from a test's path, and apply --quick."""
+    for item in items:
+        if item.nodeid.startswith(PROCESS):
+            item.add_marker("process")
+            if not item.get_closest_marker("quick"):
+                item.add_marker("slow")
+        if item.nodeid.startswith(COMPILED) and not item.get_closest_marker("interpreted"):
+            item.add_marker("compiled")
+
+    selected = config.args_source is config.ArgsSource.ARGS or config.option.keyword or config.option.markexpr
+    if config.getoption("--quick") and not selected:
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("slow")])
+        items[:] = [item for item in items if not item.get_closest_marker("slow")]
+
+
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector the modules and the collected tests, which live until the end."""
+    gc.collect()
+    gc.freeze()
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test that cannot run here. With RESPRAFT_REQUIRE_TOOLS=1, as in CI, a missing tool fails it."""
+    if (interpreted := item.get_closest_marker("interpreted")) and version.kind() == "compiled":
+        pytest.skip(*interpreted.args)
+    names = [name for mark in item.iter_markers("requires_tool") for name in mark.args]
+    missing = [name for name in names if shutil.which(name) is None and find_spec(name) is None]
+    if not missing:
+        return
+    reason = f"needs {', '.join(missing)}, which this host does not have"
+    if os.environ.get("RESPRAFT_REQUIRE_TOOLS") == "1":
+        pytest.fail(reason, pytrace=False)
+    pytest.skip(reason)
