@@ -8,7 +8,6 @@ Effects cover the log up to the arrival of EXEC. The transaction has the rest ch
 """
 
 from contextlib import suppress
-from itertools import chain
 from typing import Final
 
 from respraft.engine.arguments import parse_database
@@ -39,17 +38,7 @@ WATCHED_BYTES_MAX: Final = 1 << 20
 class Transaction:
     """The commands that a client has sent since MULTI."""
 
-    __slots__ = (
-        "arguments",
-        "bytes",
-        "commands",
-        "databases",
-        "failed",
-        "is_one_write",
-        "local",
-        "selected",
-        "writes",
-    )
+    __slots__ = ("arguments", "bytes", "commands", "databases", "failed", "local", "selected", "writes")
 
     def __init__(self, database: int) -> None:
         """Begin without commands.
@@ -63,8 +52,6 @@ class Transaction:
         """The database of each of them."""
         self.writes = False
         """Whether one of them writes."""
-        self.is_one_write = False
-        """Whether the transaction is complete, and its only command can be executed without it."""
         self.local: list[tuple[int, Args]] = []
         """The local commands. Each has its position among all commands."""
         self.selected = database
@@ -85,9 +72,14 @@ class Transaction:
             return ReplyError("ERR", "Command not allowed inside a transaction")
         if self.failed:
             return QUEUED
-        refusal = self._weigh(1, len(args), sum(map(len, args)))
-        if refusal is not None:
-            return refusal
+        self.bytes += sum(map(len, args))
+        self.arguments += len(args)
+        if self.bytes > BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX:
+            return ReplyError(
+                "ERR",
+                f"the transaction is too large: at most {COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and "
+                f"{BYTES_MAX} bytes. Nothing will be executed. Split it",
+            )
         if definition.kind is not Kind.LOCAL:
             self.commands.append(args)
             self.databases.append(self.selected)
@@ -98,35 +90,6 @@ class Transaction:
             with suppress(ReplyError):  # Otherwise EXEC returns this error.
                 self.selected = parse_database(args[1])
         return QUEUED
-
-    def add_uniform(self, definition: Definition, commands: list[Args]) -> bool:
-        """Append commands with one definition that run on the keyspace. Return False if one is refused."""
-        if definition.flags & NO_MULTI:
-            return False
-        number = len(commands)
-        size = sum(map(len, chain.from_iterable(commands)))
-        if self._weigh(number, number * len(commands[0]), size) is not None:
-            return False
-        self.commands += commands
-        self.databases += [self.selected] * number
-        self.writes = self.writes or definition.kind is Kind.WRITE
-        return True
-
-    def _weigh(self, number: int, arguments: int, size: int) -> ReplyError | None:
-        """Count further commands, and return a refusal if the transaction gets too large."""
-        self.bytes += size
-        self.arguments += arguments
-        if (
-            self.bytes <= BYTES_MAX
-            and self.arguments <= ARGUMENTS_MAX
-            and self.count + number <= COMMANDS_MAX
-        ):
-            return None
-        return ReplyError(
-            "ERR",
-            f"the transaction is too large: at most {COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and "
-            f"{BYTES_MAX} bytes. Nothing will be executed. Split it",
-        )
 
     def fail(self) -> None:
         """Drop all commands. Only the refusal by EXEC is left to do."""

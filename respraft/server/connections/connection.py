@@ -294,13 +294,13 @@ class ClientConnection(ClientSocket):
         local_begin_s = 0.0
         clock_s = self._scheduler.clock_s
         while taken < total and not self._closing:
-            # CLIENT REPLY SKIP concerns only the next command.
             if queue.transaction is not None:
                 queued = queue.collect(taken)
                 if queued:
                     taken += len(queued)
                     out.append(self._encode(queued))
                     continue
+            # CLIENT REPLY SKIP concerns only the next command.
             following, count = queue.next_group(self, taken, alone=self.reply_mode == "skip")
             taken += count
             if isinstance(following, CommandGroup):
@@ -353,12 +353,12 @@ class ClientConnection(ClientSocket):
             replies: In order.
             ran: So many are from commands that have run. None: all.
         """
+        announced, self._queue.announced = self._queue.announced, []
         mode = self.reply_mode
         if mode == "skip":
             self.reply_mode = "on"
         if mode != "on":  # Confirmations of subscriptions are messages, and no replies.
             return encode_all([reply for reply in replies if isinstance(reply, Several)], self.protocol)
-        announced, self._queue.announced = self._queue.announced, []
         if announced:
             data = encode_with(announced, replies, len(replies) if ran is None else ran, self.protocol)
         else:
@@ -427,6 +427,8 @@ class ClientConnection(ClientSocket):
             self.run_again(original(group.reads[0][1]))
             return
         error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
+        if answer.unrun:  # These reads would have been too much work at once. Submit them again.
+            self.commands_total -= self._queue.put_back(answer.unrun, len(replies))
         if ask is not None:
             data = self._conclude(ask.answered(replies) if error is None else ask.refused(error))
             self.renew_check()
@@ -441,10 +443,6 @@ class ClientConnection(ClientSocket):
             data = self._encode(replies)
         if data is None:
             return
-        unrun = answer.unrun
-        if unrun:  # These reads would have been too much work at once. Submit them again.
-            self._queue.put_back(unrun)
-            self.commands_total -= len(unrun)
         self._queue.adapt(len(data), answer.count)
         if self.tracking is None or self.tracking.redirect:
             self._reply(data)
@@ -474,7 +472,7 @@ class ClientConnection(ClientSocket):
             self.resume_reading()
 
     def run_again(self, args: Command) -> None:
-        """Run a command that CLIENT PAUSE has held back, and continue with the next commands."""
+        """Run a command again, and continue: CLIENT PAUSE has held it, or it is a script that writes."""
         self.in_flight = self._queue.waits = False
         self.commands_total -= 1
         self._queue.commands.insert(0, args)

@@ -9,9 +9,9 @@ without a command.
 A group ends before a local command (`connection.py` says why). Its maximum number of commands depends on the
 size of earlier replies.
 
-Commands after MULTI go to the open transaction (`collect`). If the whole transaction is already here, as from
-a pipeline, it becomes one command of a group at once. If it has only one command, and this command writes,
-the group gets the command without a transaction. The effect is equal, and each node has less work.
+Commands after MULTI go to a `Transaction` (`clients/multi.py`). If its EXEC is already here, as from a
+pipeline, it becomes one command of a group at once, and the client gets the replies to MULTI and to the
+queued commands with that to EXEC. A transaction of one write becomes that write, which has the same effect.
 
 The size of requests includes their headers. If few bytes wait, the size of a group is an estimate.
 """
@@ -21,11 +21,12 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
+from respraft.engine.acl import User
 from respraft.engine.acl_users import DEFAULT, all_attributed, attributed, original
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import CALLS, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction, encode_transaction
+from respraft.engine.multi import encode_transaction
 from respraft.engine.table import CommandTable
 from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
@@ -36,10 +37,31 @@ from respraft.resp.requests import RequestParser
 from respraft.server.clients.multi import AT_ONCE, Transaction
 from respraft.server.commands.views import ClientView
 
-# Transactions that have arrived completely, as from a pipeline: each one is one command of a group.
-#
-# The client gets the replies to MULTI and to the queued commands together with the reply to EXEC.
+PIECE_BYTES: Final = 16 << 10
+"""Bytes that are parsed at a time. They contain up to 800 small commands. The worst input, thousands of very
+short lines, takes 8 ms. If no more bytes than this arrive, they are parsed at once."""
+PARSE_STEPS_MAX: Final = 2048
+"""After this many steps, parsing continues in another turn. That is about 2 ms."""
+COPIED_BYTES_A_STEP: Final = 1024
+"""Number of bytes that are received and copied in the time of one step."""
+INPUT_BYTES_MAX: Final = 64 << 10
+"""If more unparsed bytes of a client wait, its socket is not read."""
+BEHIND_WAIT_BYTES_MAX: Final = 4 << 20
+"""Replaces `INPUT_BYTES_MAX` and `QUEUED_BYTES_MAX` while a command such as BLPOP or WAIT waits. The node
+sees a disconnect only after reading all input. Until then, a closed connection could get an element."""
+QUEUED_BYTES_MAX: Final = 1 << 20
+"""If the parsed requests of a client are larger than this, its socket is not read."""
+COMMAND_OVERHEAD_BYTES: Final = 200
+"""Memory of a waiting command in addition to its bytes: a list, and an object for each of two arguments."""
+GROUP_COMMANDS_START: Final = 32
+"""Maximum number of commands in the first group of a client. It doubles while replies are small, and halves
+when they are large. So a thousand reads of ten bytes are one group, and a thousand reads of ten megabytes are
+many."""
+GROUP_REPLY_BYTES: Final = 1 << 20
+"""Replies to a group are large if they are longer than this."""
 
+SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
+"""Commands that may write or not."""
 
 _MULTI: Final = b"+OK\r\n"
 _QUEUED: Final = b"+QUEUED\r\n"
@@ -49,12 +71,12 @@ _ONE_REPLY: Final = b"*1\r\n"
 
 @dataclass(slots=True)
 class WholeTransaction:
-    """What the replies need to know of a transaction."""
+    """A transaction that is one command of a group."""
 
     position: int
-    """Of its command in the group."""
-    count: int
-    """How many commands it has."""
+    """In the group."""
+    sent: list[Command]
+    """From MULTI to EXEC, as the client sent them."""
     single: bool
     """The group has its only command, and no transaction around it, because the effect is equal."""
 
@@ -78,7 +100,7 @@ def encode_with(
             break
         parts.append(encode_all(replies[start:position], protocol))
         parts.append(_MULTI)
-        parts.append(_QUEUED * transaction.count)
+        parts.append(_QUEUED * (len(transaction.sent) - 2))
         if transaction.single and position < ran:
             parts.append(_ONE_REPLY)
         start = position
@@ -86,40 +108,7 @@ def encode_with(
     return b"".join(parts)
 
 
-PIECE_BYTES: Final = 16 << 10
-"""Bytes that are parsed at a time. They contain up to 800 small commands. The worst input, thousands of very
-short lines, takes 8 ms. If no more bytes than this arrive, they are parsed at once."""
-PARSE_STEPS_MAX: Final = 2048
-"""After this many steps, parsing continues in another turn. That is about 2 ms."""
-COPIED_BYTES_A_STEP: Final = 1024
-"""Number of bytes that are received and copied in the time of one step."""
-INPUT_BYTES_MAX: Final = 64 << 10
-"""If more unparsed bytes of a client wait, its socket is not read."""
-BEHIND_WAIT_BYTES_MAX: Final = 4 << 20
-"""Replaces `INPUT_BYTES_MAX` and `QUEUED_BYTES_MAX` while a command such as BLPOP or WAIT waits. The node
-sees a disconnect only after reading all input. Until then, a closed connection could get an element."""
-QUEUED_BYTES_MAX: Final = 1 << 20
-"""If the parsed requests of a client are larger than this, its socket is not read."""
-COMMAND_OVERHEAD_BYTES: Final = 200
-"""Memory of a waiting command in addition to its bytes: a list, and an object for each of two words."""
-GROUP_COMMANDS_START: Final = 32
-"""Maximum number of commands in the first group of a client. It doubles while replies are small, and halves
-when they are large. So a thousand reads of ten bytes are one group, and a thousand reads of ten megabytes are
-many."""
-GROUP_REPLY_BYTES: Final = 1 << 20
-"""Replies to a group are large if they are longer than this."""
-
-
-UNIFORM_MAX: Final = 1024
-"""Commands of a transaction that are compared at a time."""
-
-SCRIPTS: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL"])
-"""Commands that may write or not."""
-
-
 class RequestQueue:
-    """The waiting requests of one client. See the docstring of this module."""
-
     def __init__(
         self,
         table: CommandTable,
@@ -150,7 +139,7 @@ class RequestQueue:
         """Returns the definition of a command, or the error that refuses it. `Gate.check` until the client
         has logged in."""
         self.checks_each = False
-        """`check` may refuse a command and allow one that is alike. During a pause, some scripts wait."""
+        """`check` may differ for commands of the same name: during a pause, only some scripts wait."""
         self.waits = False
         """The present command of the client may wait for a long time."""
         self._parser = parser
@@ -231,16 +220,18 @@ class RequestQueue:
         else:
             self.commands = commands
 
-    def put_back(self, commands: Sequence[Command]) -> None:
-        """Insert commands at the front that were in a group and have not been executed."""
-        self.commands[:0] = chain.from_iterable(
-            [
-                [[b"MULTI"], *map(original, decode_transaction(args).commands), [b"EXEC"]]
-                if args[0] == TRANSACTION
-                else [original(args)]
-                for args in commands
-            ]
-        )
+    def put_back(self, unrun: Sequence[Command], start: int) -> int:
+        """Queue the commands of the last group again that have not run, from position `start` in it on.
+
+        Returns:
+            How many commands of the client these are.
+        """
+        sent = {each.position: each.sent for each in self.announced}
+        commands: list[Command] = []
+        for position, args in enumerate(unrun, start):
+            commands += sent.get(position) or [original(args)]
+        self.commands[:0] = commands
+        return len(commands)
 
     def clear(self) -> None:
         """Remove all requests."""
@@ -261,21 +252,40 @@ class RequestQueue:
         transaction = self.transaction
         assert transaction is not None, "the caller has checked this"
         replies: list[Reply] = []
-        for position in range(start, len(self.commands)):
-            args = self.commands[position]
-            definition = self.check(args)
-            if isinstance(definition, ReplyError):
-                reply: Reply = definition
-            elif definition.name in AT_ONCE:
+        position = start
+        while position < len(self.commands):
+            end, stop = self._add_replicated(transaction, position)
+            replies += [QUEUED] * (end - position)
+            if stop is None or (isinstance(stop, Definition) and stop.name in AT_ONCE):
                 break
-            else:
-                reply = transaction.add(definition, args)
+            args = self.commands[end]
+            reply = stop if isinstance(stop, ReplyError) else transaction.add(stop, args)
             if reply is not QUEUED:
                 transaction.fail()
                 self._count_rejected(args)
             replies.append(reply)
+            position = end + 1
         self._take_bytes(start, start + len(replies))
         return replies
+
+    def _add_replicated(
+        self, transaction: Transaction, start: int
+    ) -> tuple[int, Definition | ReplyError | None]:
+        """Add commands to a transaction, up to a local or a refused one.
+
+        Returns:
+            The position of that command, and its definition or refusal. None: the queue has ended.
+        """
+        queue, check = self.commands, self.check
+        for position in range(start, len(queue)):
+            args = queue[position]
+            definition = check(args)
+            if isinstance(definition, ReplyError) or definition.kind is Kind.LOCAL:
+                return position, definition
+            reply = transaction.add(definition, args)
+            if isinstance(reply, ReplyError):
+                return position, reply
+        return len(queue), None
 
     def next_group(
         self, client: ClientView, start: int, *, alone: bool
@@ -306,37 +316,31 @@ class RequestQueue:
         tries = False
         while position < end:
             args = queue[position]
-            spec = check(args)
+            definition = check(args)
             if (
-                isinstance(spec, ReplyError)
-                or spec.kind is Kind.LOCAL
-                or (spec.waits is not None and spec.waits.may_wait(args))
+                isinstance(definition, ReplyError)
+                or definition.kind is Kind.LOCAL
+                or (definition.waits is not None and definition.waits.may_wait(args))
             ):
-                refused = isinstance(spec, ReplyError)
-                whole = None if alone or refused else self._whole_transaction(client, position)
+                is_multi = not isinstance(definition, ReplyError) and definition.name == b"MULTI"
+                whole = self._whole_transaction(client, position) if is_multi and not alone else None
                 if whole is None:
                     if position > start:
                         break
-                    if isinstance(spec, ReplyError):
+                    if isinstance(definition, ReplyError):
                         self._count_rejected(args)
-                    return spec, 1
-                whole_commands = all_attributed(user, whole.commands)
-                single = whole.is_one_write
-                self._meter.of(b"MULTI").untimed += 1
-                if single:
-                    self._meter.of(TRANSACTION).untimed += 1
-                self.announced.append(WholeTransaction(len(writes) + len(reads), whole.count, single))
-                args = whole_commands[0] if single else encode_transaction(whole_commands, whole.databases)
+                    return definition, 1
+                args = self._announce(whole, user, position, len(writes) + len(reads))
                 is_write = whole.writes
                 position += whole.count + 1
-            elif spec.kind is Kind.ANYWHERE and position == start:
-                return spec, 1
+            elif definition.kind is Kind.ANYWHERE and position == start:
+                return definition, 1
             else:
                 # If the script writes after all, it runs again, so no other command may be behind it.
-                tries = spec.name in SCRIPTS and len(queue) == start + 1 and self._may_only_read(args)
-                is_write = spec.kind is Kind.WRITE and not tries
+                tries = definition.name in SCRIPTS and len(queue) == start + 1 and self._may_only_read(args)
+                is_write = definition.kind is Kind.WRITE and not tries
                 if not plain:
-                    args = attributed(user, spec, args)
+                    args = attributed(user, definition, args)
             if is_write:
                 writes.append(args)
             else:
@@ -373,47 +377,24 @@ class RequestQueue:
         return CommandGroup(client, client.database, [], reads, size, stale=client.stale_reads)
 
     def _whole_transaction(self, client: ClientView, start: int) -> Transaction | None:
-        """Return the transaction that begins at `start`, if it is complete and has no local commands."""
-        queue = self.commands
-        if queue[start][0].upper() != b"MULTI" or self.transaction is not None or client.watch.revisions:
+        """Return the transaction whose MULTI is at `start`, if it is complete and has no local commands."""
+        if self.transaction is not None or client.watch.revisions:
             return None
         transaction = Transaction(client.database)
-        last: Definition | None = None
-        position = start
-        while position + 1 < len(queue):
-            position += 1
-            args = queue[position]
-            definition = self.check(args)
-            if isinstance(definition, ReplyError):
-                return None
-            may_be_many = client.user.may_do_all and not self.checks_each and _may_be_many(definition)
-            alike = self._alike_from(position) if may_be_many else []
-            if alike:
-                if not transaction.add_uniform(definition, alike):
-                    return None
-                last = definition
-                position += len(alike) - 1
-                continue
-            if definition.kind is Kind.LOCAL:
-                if definition.name != b"EXEC" or len(args) > 1 or last is None:
-                    return None
-                transaction.is_one_write = transaction.count == 1 and _may_be_single(last)
-                return transaction
-            if transaction.add(definition, args) is not QUEUED:
-                return None
-            last = definition
-        return None
+        end, stop = self._add_replicated(transaction, start + 1)
+        ends = isinstance(stop, Definition) and stop.name == b"EXEC" and len(self.commands[end]) == 1
+        return transaction if ends and transaction.commands else None
 
-    def _alike_from(self, position: int) -> list[Command]:
-        """Return the commands of a transaction from a position on if many of them are alike."""
-        queue = self.commands
-        if position + 1 == len(queue) or queue[position + 1][0] != queue[position][0]:
-            return []
-        commands = queue[position : position + UNIFORM_MAX]
-        lengths = list(map(len, commands))
-        if 1 in lengths:  # As in EXEC.
-            del commands[lengths.index(1) :]
-        return commands if columns_of(commands) is not None else []
+    def _announce(self, transaction: Transaction, user: User, start: int, position: int) -> Command:
+        """Return the command for a whole transaction, which has `position` in its group."""
+        commands = all_attributed(user, transaction.commands)
+        single = len(commands) == 1 and _may_be_single(self._table.check(transaction.commands[0]))
+        self._meter.of(b"MULTI").untimed += 1
+        if single:
+            self._meter.of(TRANSACTION).untimed += 1
+        sent = self.commands[start : start + len(commands) + 2]
+        self.announced.append(WholeTransaction(position, sent, single))
+        return commands[0] if single else encode_transaction(commands, transaction.databases)
 
     def _take_bytes(self, start: int, end: int) -> int:
         """Return the size of the commands from `start` to `end`, and subtract it from `bytes`."""
@@ -444,7 +425,7 @@ class RequestQueue:
 
 
 def _may_be_many(definition: Definition) -> bool:
-    """Tell whether one check is enough for many commands that are alike."""
+    """Tell whether one check is enough for uniform commands."""
     return (
         definition.kind in (Kind.WRITE, Kind.READ)
         and definition.waits is None
@@ -452,6 +433,8 @@ def _may_be_many(definition: Definition) -> bool:
     )
 
 
-def _may_be_single(definition: Definition) -> bool:
+def _may_be_single(definition: Definition | ReplyError) -> bool:
     """Tell whether the only command of a transaction needs no transaction around it."""
+    if isinstance(definition, ReplyError):
+        return False
     return definition.kind is Kind.WRITE and definition.waits is None and not definition.flags & CALLS

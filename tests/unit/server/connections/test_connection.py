@@ -31,7 +31,6 @@ from respraft.server.connections.pipeline import (
     GROUP_COMMANDS_START,
     GROUP_REPLY_BYTES,
     QUEUED_BYTES_MAX,
-    UNIFORM_MAX,
 )
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.refusals import refusal_error
@@ -536,7 +535,7 @@ def test_other_transactions_with_one_command_stay_transactions(peer: Peer, line:
 
 
 def test_uniform_commands_of_a_transaction_keep_their_places(peer: Peer) -> None:
-    sets = [f"SET a {number}" for number in range(UNIFORM_MAX + 1)]
+    sets = [f"SET a {number}" for number in range(1000)]
     lines = ["GET a", *sets, "INCR a", *sets[:UNIFORM_MIN], "SET a 1 EX 5", "INCR a"]
     peer.send("MULTI", *lines, "EXEC")
     [([args], _)] = peer.owner.groups
@@ -550,6 +549,25 @@ def test_a_transaction_that_was_too_much_work_is_submitted_again_and_answered_on
     assert peer.take() == b"+OK\r\n+QUEUED\r\n*1\r\n$1\r\nx\r\n"
     peer.answer([b"y"])
     assert peer.take() == b"+OK\r\n+QUEUED\r\n*1\r\n$1\r\ny\r\n"
+    assert peer.connection.commands_total == 6
+
+
+@pytest.mark.parametrize("split", range(1, 6))
+def test_an_open_transaction_collects_its_commands_however_they_arrive(peer: Peer, split: int) -> None:
+    transaction = peer.connection.transaction = Transaction(0)
+    lines = ["SET a 1", "SELECT 2", "PING", "CLIENT ID", "GET a", "BLPOP a 0"]
+    peer.send(*lines[:split])
+    peer.send(*lines[split:])
+    assert peer.take() == b"+QUEUED\r\n" * len(lines)
+    assert transaction.commands == words("SET a 1", "PING", "GET a", "BLPOP a 0")
+    assert (transaction.databases, [place for place, _ in transaction.local]) == ([0, 2, 2, 2], [1, 3])
+
+
+def test_a_refused_command_fails_the_transaction_and_later_ones_are_still_queued(peer: Peer) -> None:
+    transaction = peer.connection.transaction = Transaction(0)
+    peer.send("SET a 1", "NOSUCH", "SET b 1", "SAVE", "SET c 1")
+    assert [line[:4] for line in peer.take().splitlines()] == [b"+QUE", b"-ERR", b"+QUE", b"-ERR", b"+QUE"]
+    assert transaction.failed and not transaction.commands
 
 
 def test_a_congested_node_stops_reading_from_clients_that_send(peer: Peer) -> None:

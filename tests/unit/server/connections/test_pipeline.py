@@ -108,7 +108,7 @@ def test_commands_that_are_put_back_come_first() -> None:
     queue = make_queue()
     queue.add([READ, SMALL], 40)
     queue.drop(1)
-    queue.put_back([READ])
+    assert queue.put_back([READ], 1) == 1
     assert queue.commands == [READ, SMALL]
 
 
