@@ -1,44 +1,91 @@
-"""Documents refer to what exists, and say something of everything that they must."""
+"""The docs refer only to what exists, and every page can be found from the README."""
 
 import re
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+import respraft
 from respraft.commands.internal import REPLICATED
 from respraft.server.commands.settings import SETTINGS
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [*sorted(PROJECT.glob("*.md")), *sorted((PROJECT / "docs").glob("*.md"))]
+UNVERSIONED: Final = {".git", ".venv", "build", "data"}
 README_LINES_MAX: Final = 200
 ARCHITECTURE_LINES_MAX: Final = 300
 
+_CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
-_MODULE: Final = re.compile(
-    r"`((?:respraft|tests|commands|keyspace|node|peer|raft|replica|resp|server|storage)/[\w/*.]+)`"
-)
+_PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
+"""A relative path, and its first directory."""
+_CITATION: Final = re.compile(r'(?:"([^"]+)"\s+in\s+)?(docs/[\w-]+\.md)')
+"""A page that a message or a comment names, and the heading if it quotes one."""
+
+
+def _text(path: Path) -> str:
+    return path.read_text(encoding="utf-8")
+
+
+def _prose(document: Path) -> str:
+    return _CODE_BLOCK.sub("", _text(document))
+
+
+def _headings(document: Path) -> list[str]:
+    return re.findall(r"^#+ (.+)$", _prose(document), re.MULTILINE)
 
 
 def _anchors(document: Path) -> set[str]:
-    headings = re.findall(r"^#+ (.+)$", document.read_text(encoding="utf-8"), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in _headings(document)}
 
 
-def test_relative_links_lead_somewhere() -> None:
+def test_links_lead_to_files_and_headings_that_exist() -> None:
+    broken = []
     for document in DOCUMENTS:
-        for target, anchor in _LINK.findall(document.read_text(encoding="utf-8")):
+        for target, anchor in _LINK.findall(_prose(document)):
             path = document.parent / target if target else document
-            assert path.exists(), f"{document.name} links to {target}, which does not exist"
-            assert not anchor or anchor in _anchors(path), (
-                f"{document.name}: {target}#{anchor} has no heading"
-            )
+            if not path.exists() or (anchor and anchor not in _anchors(path)):
+                broken.append(f"{document.name}: {target}#{anchor}")
+    assert broken == []
 
 
-def test_modules_that_documents_name_exist() -> None:
+def test_paths_that_documents_name_exist() -> None:
+    """A path begins at the root of the repository or of the package."""
+    roots = (PROJECT, PROJECT / "respraft")
+    directories = {path.name for root in roots for path in root.iterdir() if path.is_dir()} - UNVERSIONED
+    missing = [
+        f"{document.name}: {name}"
+        for document in DOCUMENTS
+        for name, directory in _PATH.findall(_text(document))
+        if directory in directories and not any(any(root.glob(name)) for root in roots)
+    ]
+    assert missing == []
+
+
+def test_make_targets_that_documents_name_exist() -> None:
+    targets = set(re.findall(r"^([a-z-]+):", _text(PROJECT / "Makefile"), re.MULTILINE))
     for document in DOCUMENTS:
-        for name in _MODULE.findall(document.read_text(encoding="utf-8")):
-            found = [*PROJECT.glob(name), *(PROJECT / "respraft").glob(name)]
-            assert found, f"{document.name} names {name}, which does not exist"
+        named = set(re.findall(r"(?:`|^)make ([a-z-]+)(?=`|$| +[#A-Z])", _text(document), re.MULTILINE))
+        assert named <= targets, document.name
+
+
+def test_the_table_in_the_readme_has_every_page() -> None:
+    table = _text(PROJECT / "README.md").partition("\n## Documentation\n")[2].partition("\n## ")[0]
+    listed = {PROJECT / target for target, _ in _LINK.findall(table)}
+    assert listed == set(DOCUMENTS) - {PROJECT / "README.md"}
+
+
+def test_pages_and_headings_that_messages_cite_exist() -> None:
+    for source in (*PROJECT.glob("respraft/**/*.py"), *PROJECT.glob("conf/*.*")):
+        for heading, page in _CITATION.findall(_text(source)):
+            assert (PROJECT / page).exists(), f"{source.name} cites {page}"
+            assert not heading or heading in _headings(PROJECT / page), f"{source.name} cites {heading!r}"
+
+
+def test_the_library_tutorial_uses_only_public_names() -> None:
+    used = set(re.findall(r"\brespraft\.(\w+)", _text(PROJECT / "docs/library.md")))
+    assert "Machine" in used
+    assert used <= {*respraft.__all__, "testing"}
 
 
 def test_the_operating_guide_names_each_setting_that_can_change() -> None:
