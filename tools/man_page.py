@@ -12,7 +12,7 @@ _EXIT_CODE: Final = re.compile(r"^    (\d+) +(\S.*)$", re.MULTILINE)
 
 _ENVIRONMENT: Final = {
     "REDISCLI_AUTH": "The password for the server, unless --password-file names a file.",
-    "SSL_CERT_FILE": "The certificate of the authority that the program trusts, for rediss://HOST:PORT.",
+    "SSL_CERT_FILE": "The certificate authority (CA) that the program trusts, for rediss://HOST:PORT.",
 }
 
 

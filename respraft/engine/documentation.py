@@ -57,9 +57,9 @@ def own_command(
 
     Args:
         name: As in `command`. So are the arguments after `group`.
-        complexity: As COMMAND DOCS tells it.
+        complexity: The field of COMMAND DOCS.
         arguments: Descriptions for COMMAND DOCS (`argument`).
-        group: As COMMAND DOCS tells it.
+        group: The field of COMMAND DOCS.
     """
 
     def define(function: Function) -> Function:
@@ -157,7 +157,7 @@ def key_specifications(definition: Definition) -> list[dict[str, Any]]:
 
 
 def syntax(definition: Definition) -> str:
-    """Return the command as people write it: `GETEX key [EX seconds | PX milliseconds | PERSIST]`."""
+    """Return the command in the notation of Redis's docs: `GETEX key [EX seconds | PX milliseconds | PERSIST]`."""
     arguments = _facts(definition)["docs"].get("arguments", [])
     return " ".join([definition.name.decode().replace("|", " "), *map(_argument_syntax, arguments)])
 
@@ -223,8 +223,8 @@ def _field(name: str, value: Any) -> Any:
     return SetReply(_reply(value)) if name == "history" else _reply(value)
 
 
-def _statuses(words: Iterable[str]) -> SetReply:
-    return SetReply([SimpleString(word) for word in words])
+def _statuses(flags: Iterable[str]) -> SetReply:
+    return SetReply([SimpleString(flag) for flag in flags])
 
 
 def _argument_syntax(description: Mapping[str, Any]) -> str:
