@@ -157,7 +157,7 @@ def key_specifications(definition: Definition) -> list[dict[str, Any]]:
 
 
 def syntax(definition: Definition) -> str:
-    """Return the command in the notation of Redis's docs: `GETEX key [EX seconds | PX milliseconds | PERSIST]`."""
+    """Return the command in the notation of Redis: `GETEX key [EX seconds | PERSIST]`."""
     arguments = _facts(definition)["docs"].get("arguments", [])
     return " ".join([definition.name.decode().replace("|", " "), *map(_argument_syntax, arguments)])
 
