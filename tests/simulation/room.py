@@ -34,7 +34,7 @@ class _Timer:
 
 
 class Room:
-    """Implements `waiting.Owner`, and the event loop of the waiting room."""
+    """Implements `blocking.Owner`, and the event loop of the blocked clients."""
 
     def __init__(self, node: "SimulatedNode", loop: SimulatedLoop) -> None:
         self._node = node
@@ -80,7 +80,7 @@ class Room:
         return refusal
 
     def withdraw(self, client: Client) -> bool:
-        """See `waiting.Owner`."""
+        """See `blocking.Owner`."""
         self._node.replica.client_gone(client)
         return self._node.replica.withdraw(client)
 
@@ -89,5 +89,5 @@ class Room:
         return ReplyError(refusal.name, "refused")
 
     def ready_keys(self) -> ReadyKeys:
-        """See `waiting.Owner`."""
+        """See `blocking.Owner`."""
         return self._node.machine.stocks(self._node.replica.log_time_ms)

@@ -15,8 +15,8 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.replica.conf_change import AddMember
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.members import Cluster
+from respraft.resp.replies import OK
+from respraft.server.cluster.members import Cluster, reply_of
 
 RETRY_S: Final = 1.0
 
@@ -31,8 +31,9 @@ async def regroup(node: ConsensusNode[Any], cluster: Cluster, others: Sequence[F
     )
     logged = ""
     for other in others:
+        member = Member(other.id, other.peer, other.client, 0, voter=True)
         while not _is_known(node, other.id):
-            reply = await _add(cluster, other)
+            reply = await reply_of(cluster.change(AddMember(member), lambda _done: OK))
             if isinstance(reply, ReplyError):
                 if reply.text != logged and reply.code != "INPROG":
                     logged = reply.text
@@ -48,11 +49,3 @@ def _is_known(node: ConsensusNode[Any], node_id: int) -> bool:
     return configuration is not None and (
         configuration.member(node_id) is not None or node_id in configuration.removed_ids
     )
-
-
-async def _add(cluster: Cluster, other: Founder) -> Reply:
-    done = asyncio.get_running_loop().create_future()
-    member = Member(other.id, other.peer, other.client, 0, voter=True)
-    cluster.change(AddMember(member), lambda _done: OK).when_resolved(done.set_result)
-    reply: Reply = await done
-    return reply

@@ -47,7 +47,6 @@ class BackupSource:
     """Create it on the event loop."""
 
     def __init__(self, snapshots: Snapshots) -> None:
-        """Begin without snapshots."""
         self._snapshots = snapshots
         self._taken: dict[object, asyncio.Task[tuple[Offer, StateFiles]]] = {}  # By client.
         self._tasks: set[asyncio.Task[None]] = set()

@@ -33,7 +33,7 @@ from respraft.config import Config, ConfigError, parse_address
 from respraft.node.node import ConsensusNode
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, login_of
+from respraft.server.cluster.node_client import NoAnswer, ask, fields_of, login_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.rejoin import Rejoin, check_rejoin, read_rejoin, remove_rejoin
 
@@ -254,11 +254,11 @@ class Joining:
             for address in self._addresses:
                 try:
                     reply = await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login)
-                    status = dict(zip(reply[::2], reply[1::2], strict=True))
+                    status = fields_of(reply)
                     if not status[b"members"]:
                         raise ReplyError("ERR", "this node belongs to no cluster")
                     return address, status
-                except (NoAnswer, CannotConnect) as error:
+                except NoAnswer as error:
                     errors.append(str(error))
                 except ReplyError as error:
                     errors.append(f"{address}: {error.text}")
@@ -293,7 +293,7 @@ class Joining:
 
 def _members(status: dict[bytes, Any]) -> list[dict[bytes, Any]]:
     """Return the members in a reply to RAFT.STATUS."""
-    return [dict(zip(each[::2], each[1::2], strict=True)) for each in status[b"members"]]
+    return [fields_of(each) for each in status[b"members"]]
 
 
 # -- After a repair --------------------------------------------------------------------------------

@@ -20,7 +20,7 @@ from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
 from respraft.server.cluster.join import Joining, found
-from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, login_of
+from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 
@@ -75,6 +75,13 @@ class _TransferReply:
         """Do nothing. `answer` has raised an error, because the connection of the client is broken."""
 
 
+async def reply_of(deferred: Deferred) -> Reply:
+    """Wait for a reply in a coroutine."""
+    done: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
+    deferred.when_resolved(done.set_result)
+    return await done
+
+
 def voters_of(node: ConsensusNode[Any]) -> tuple[NodeId, ...]:
     """Return the voters of the newest configuration in a node's log."""
     configuration = node.replica.status().raft.configuration
@@ -85,7 +92,6 @@ class Cluster:
     """Changes members and leader. A refusal is a ReplyError, which is raised or becomes the reply."""
 
     def __init__(self, node: ConsensusNode[Any]) -> None:
-        """Use the running event loop."""
         self._node = node
         self._login = login_of(node)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -163,16 +169,13 @@ class Cluster:
                     await self._look_for_clients(action.id, action.client)
             except NodeNotFound as error:
                 raise ReplyError("ERR", f"invalid node address: {error}. Nothing was changed") from error
-        done = asyncio.get_running_loop().create_future()
-        self._change(action, then).when_resolved(done.set_result)
-        reply: Reply = await done
-        return reply
+        return await reply_of(self._change(action, then))
 
     async def _look_for_clients(self, node_id: NodeId, address: str) -> None:
         """Raise NodeNotFound unless node `node_id` of this cluster has the client address `address`."""
         try:
             reply = await ask(address, "RAFT.STATUS", timeout_s=LOOK_S, **self._login)
-            status = dict(zip(reply[::2], reply[1::2], strict=True))
+            status = fields_of(reply)
             there = (int(status[b"node_id"]), status[b"cluster_id"].decode())
         except NoAnswer as error:
             raise NodeNotFound(str(error)) from error

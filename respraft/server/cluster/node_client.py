@@ -78,6 +78,11 @@ async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Ou
         await _end(writer)
 
 
+def fields_of(reply: Any) -> dict[bytes, Any]:
+    """Return a map that has come as a RESP2 list. Raises TypeError or ValueError for other replies."""
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
 def login_of(node: ConsensusNode[Any]) -> dict[str, Any]:
     """Return the arguments `password` and `tls` with which a node asks other nodes of its cluster."""
     client = node.config.client

@@ -56,7 +56,7 @@ class ReplicaWaits(BusReceiver):
         applied_index: Callable[[], Index],
         guaranteed: Callable[[], int],
     ) -> None:
-        """Begin without clients that wait.
+        """Begin without blocked clients.
 
         Args:
             loop: For timeouts, and for repeated questions.

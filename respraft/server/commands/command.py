@@ -89,6 +89,12 @@ def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) 
     return [[use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(server.table, args[2:])]
 
 
+@command("COMMAND|HELP", arity=2, flags=LOADING | STALE)
+def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("COMMAND", _HELP)
+
+
 def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     """Return the keys of a command, as Redis finds them for COMMAND."""
     definition = _looked_up(table, args)
@@ -103,12 +109,6 @@ def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     if definition.flags & NO_MANDATORY_KEYS:
         return []
     raise ReplyError("ERR", "Invalid arguments specified for command")
-
-
-@command("COMMAND|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
-    """Explain the subcommands."""
-    return help_reply("COMMAND", _HELP)
 
 
 def _looked_up(table: CommandTable, args: list[bytes]) -> Definition | None:
@@ -126,12 +126,12 @@ def _with_subcommands(table: CommandTable) -> Iterator[Definition]:
 
 def _filter(args: list[bytes]) -> Callable[[Definition], bool]:
     if len(args) == 2:
-        return lambda _spec: True
+        return lambda _definition: True
     if len(args) != 5 or args[2].lower() != b"filterby":
         raise syntax_error()
     kind, value = args[3].lower(), args[4].lower()
     if kind == b"module":
-        return lambda _spec: False  # There are no modules.
+        return lambda _definition: False  # There are no modules.
     if kind == b"aclcat":
         return lambda definition: value.decode("latin-1") in categories(definition)
     if kind == b"pattern":

@@ -27,7 +27,7 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
         except ReplyError as error:
             return error.caught()
     function = definition.function
-    assert function is not None, "a command that only has subcommands is refused by its number of words"
+    assert function is not None, "a command that only has subcommands is refused by its number of arguments"
     start_s = stats.meter.clock_s()
     try:
         reply: LocalReply = (

@@ -125,7 +125,7 @@ def _memory(server: ServerView) -> Fields:
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",
         "mem_fragmentation_ratio": "1.00",
-        "mem_clients_normal": sum(client.query_bytes + client.output_bytes for client in server.clients),
+        "mem_clients_normal": client_bytes(server),
         **dict.fromkeys(_NO_MEMORY, 0),
     }
 
@@ -367,6 +367,11 @@ def _raft_member(member: MemberStatus) -> str:
         f"voting={_yes_or_no(member.voter)},addr={host},port={port},"
         f"last_conn_secs={since},conn_errors={member.conn_errors},conn_oks={member.conn_oks}"
     )
+
+
+def client_bytes(server: ServerView) -> int:
+    """Return the size of the waiting requests and unread replies of all clients."""
+    return sum(client.query_bytes + client.output_bytes for client in server.clients)
 
 
 def _yes_or_no(flag: bool) -> str:

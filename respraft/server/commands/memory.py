@@ -9,7 +9,7 @@ from typing import Final
 from respraft.engine.definition import LOADING, STALE, Args, command
 from respraft.engine.documentation import help_reply
 from respraft.resp.replies import OK, Reply, Verbatim
-from respraft.server.commands.info import human
+from respraft.server.commands.info import client_bytes, human
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes, release_free_memory, resident_bytes
 
@@ -32,7 +32,7 @@ _HELP: Final = (
 def doctor(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Say what takes memory, and which setting limits it."""
     most = server.config.client.output_buffer_bytes_max
-    held = _held_bytes(server)
+    held = client_bytes(server)
     advice = (
         "Some clients read their replies too slowly. CLIENT LIST shows them: omem is large."
         if held > most // 2
@@ -69,7 +69,7 @@ def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
         b"startup.allocated": server.stats.startup_bytes,
         b"replication.backlog": 0,
         b"clients.slaves": 0,
-        b"clients.normal": _held_bytes(server),
+        b"clients.normal": client_bytes(server),
         b"cluster.links": 0,
         b"aof.buffer": 0,
         b"lua.caches": 0,
@@ -89,7 +89,3 @@ def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
     return help_reply("MEMORY", _HELP)
-
-
-def _held_bytes(server: ServerView) -> int:
-    return sum(client.query_bytes + client.output_bytes for client in server.clients)

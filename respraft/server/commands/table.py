@@ -48,7 +48,7 @@ _REDIS: Final = defined_in(
     sentinel,
     slowlog,
 )
-"""What only the Redis server has, so that other machines can have own commands with these names."""
+"""What only the Redis server has, so that other state machines can have own commands with these names."""
 
 COMMANDS: Final = CommandTable((*KEYSPACE_COMMANDS, *_LOCAL, *_REDIS), refused=REFUSED)
 """All commands of the Redis server."""

@@ -1,2 +1,1 @@
-"""What the parts of the server share: deferred replies, the client scheduler, the effect queue, and the bus
-between nodes."""
+"""What the parts of the server share: deferred replies, the scheduler, the effect queue, the bus, flushes."""

@@ -15,7 +15,6 @@ class Deferred:
     __slots__ = ("_reply", "_then", "resolved")
 
     def __init__(self) -> None:
-        """Begin without a reply."""
         self.resolved = False
         self._reply: Reply = None
         self._then: Callable[[Reply], None] | None = None

@@ -127,7 +127,6 @@ class LongWork(Waiting):
     """
 
     def __init__(self, turns: Scheduler) -> None:
-        """Begin without work."""
         self._turns = turns
         self._queue: deque[Iterator[int]] = deque()
 

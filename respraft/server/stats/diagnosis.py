@@ -186,7 +186,7 @@ def _absence(node: NodeView, without: str, *, works: bool) -> Iterator[str]:
         )
     elif node.state == SILENT:
         yield (
-            f"Node {node.id} does not answer at {node.address}.{without} Check that its machine runs, and "
+            f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
             "that the network reaches it. If so, the process or its disk hangs: restart it."
         )
     elif node.state != UP:
@@ -225,7 +225,7 @@ def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
     if behind > BEHIND_ENTRIES:
         yield (
             f"Node {node.id} is {behind} entries behind. After a start this is normal. If the number does "
-            "not fall, its machine is too slow for the load."
+            "not fall, its host is too slow for the load."
         )
 
 
@@ -238,7 +238,7 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
         if second.clock_ms - first.clock_ms > CLOCK_DIFFERENCE_MS + first.reply_ms + second.reply_ms:
             yield (
                 f"The clocks of nodes {first.id} and {second.id} differ by "
-                f"{(second.clock_ms - first.clock_ms) / 1000:.0f} s. {remedy} both machines."
+                f"{(second.clock_ms - first.clock_ms) / 1000:.0f} s. {remedy} both hosts."
             )
         return
     for node in answering:
@@ -246,5 +246,5 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
         if abs(difference_ms) > CLOCK_DIFFERENCE_MS + node.reply_ms:
             yield (
                 f"The clock of node {node.id} is {abs(difference_ms) / 1000:.0f} s "
-                f"{'ahead of' if difference_ms > 0 else 'behind'} the others. {remedy} its machine."
+                f"{'ahead of' if difference_ms > 0 else 'behind'} the others. {remedy} its host."
             )

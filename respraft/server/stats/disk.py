@@ -62,9 +62,7 @@ class DiskWatch:
         self._slow = False
         self._waits = False  # For the answer to a command.
         self._warned = False
-        self._told_s = (
-            0.0  # When the other nodes were last told that this node has little room; 0: it has room.
-        )
+        self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
 
     async def run(self) -> None:
         """Watch until the task is cancelled."""

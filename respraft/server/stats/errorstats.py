@@ -18,7 +18,6 @@ CODE_CHARACTERS_MAX: Final = 128
 
 class ErrorCounts:
     def __init__(self) -> None:
-        """Begin without errors."""
         self.total = 0
         self._codes: dict[str, int] = {}
 

@@ -48,7 +48,6 @@ class CountedHistogram:
     """A histogram with a label, whose values another object has counted."""
 
     def __init__(self, name: str, documentation: str, label: str, registry: CollectorRegistry) -> None:
-        """Begin without values."""
         self._name = name
         self._documentation = documentation
         self._label = label
