@@ -7,8 +7,8 @@
 `tar --zstd -xf FILE` unpacks a backup, and `sha256sum -c SHA256SUMS` checks it without respraft.
 
 The checksums are at the end, so that a backup can be written to a pipe. A backup without them is incomplete.
-Compression: RocksDB's files are compressed with lz4, which is made for speed. zstandard makes them smaller by
-a third, at 230 MB/s. gzip does the same at 39 MB/s. Higher levels take much longer and gain 3 %.
+Compression: RocksDB's files are compressed with lz4, which is made for speed. zstandard shrinks them about as
+much as gzip does, and is several times as fast. Higher levels take much longer and gain little.
 """
 
 import tarfile
@@ -49,7 +49,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     format: int
     version: str
-    """Of respraft."""
+    """The version of respraft that wrote it."""
     cluster_id: str
     node_id: int
     taken: str
@@ -78,7 +78,7 @@ def pack(
     """Write a backup. The file needs no `seek`.
 
     Args:
-        file: Where to.
+        file: Gets the backup.
         manifest: Comes first.
         read: Returns a part of a file: its name, the offset and the size. It may raise any exception.
         advance: Called with the size of each part that was read.

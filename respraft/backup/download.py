@@ -8,7 +8,7 @@ from zlib import crc32
 
 from respraft import version
 from respraft.backup.archive import CHUNK_BYTES, FORMAT, Manifest
-from respraft.backup.throttle import Speed
+from respraft.backup.throttle import Throttle
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
 from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_files import ArrivingState
@@ -24,7 +24,7 @@ class Snapshot:
         """Take over what `opened` has asked for."""
         self.manifest = manifest
         self._connection = connection
-        self._speed = Speed(bytes_per_second)
+        self._speed = Throttle(bytes_per_second)
 
     def read(self, name: str, offset: int, size: int) -> bytes:
         """Return a part of a file. Raises ServerFailed."""

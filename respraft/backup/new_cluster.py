@@ -1,10 +1,10 @@
 """Make a new cluster from the state of an old one.
 
-The new cluster has one member, this node, and all data: keys, deadlines, users, scripts, functions, settings,
-and the results of RAFT.ONCE. Members and sessions of the old cluster are gone. The new cluster has another
+The new cluster has one member, this node, and all data: keys, TTLs, users, scripts, functions, settings, and
+the results of RAFT.ONCE. Members and sessions of the old cluster are gone. The new cluster has another
 *origin* (`raft/configuration.py`), so nodes of the old cluster cannot join it by mistake.
 
-**Revisions go on rising.** Clients use them as fencing tokens, and the old cluster may have given out higher
+**Revisions keep rising.** Clients use them as fencing tokens, and the old cluster may have given out higher
 ones after the backup. So the new log begins with a gap, which is larger than what the old cluster can have
 written.
 

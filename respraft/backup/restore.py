@@ -64,7 +64,7 @@ def restore(backup: Backup, config: Config, advance: Callable[[int], object]) ->
 
 
 def open_state(path: Path) -> RocksStateStore:
-    """Open the state of a backup, with today's rows. The caller closes it.
+    """Open the state of a backup, with rows in the current format. The caller closes it.
 
     Raises:
         BadBackup: This version of respraft cannot read it.

@@ -3,7 +3,7 @@
 import time
 
 
-class Speed:
+class Throttle:
     """Spreads reads over time. It may sleep, so use it on a thread of its own."""
 
     def __init__(self, bytes_per_second: int) -> None:

@@ -75,7 +75,7 @@ def verify(
 
 
 def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:
-    # Of each database: how many records it has, and how many of them have a deadline.
+    # Of each database: how many records it has, and how many of them have a TTL.
     counts: defaultdict[int, list[int]] = defaultdict(lambda: [0, 0])
     rows = 0
     for key, value in store.iterate(b"", b"\xff"):

@@ -1,6 +1,7 @@
 """`respraft bench`: measures the speed of a few commands, with one client and with many.
 
-It writes only keys with a prefix, and `cleaned` removes them. `make bench` measures more thoroughly.
+It writes only keys with a prefix, and `cleaned` removes them. `make bench` measures more thoroughly; its load
+generators (`benchmarks/`) share `Run` and `Figures` with this module.
 """
 
 import asyncio
@@ -19,9 +20,28 @@ from rich.table import Table
 
 from respraft.net.client import SILENCE_S, Connection, Server, ServerFailed, ServerRefused, packed
 
-# What load generators have in common: how many requests to send, their latencies, and the figures.
-#
-# `bench.py` and the generators of the project's own measurements (`benchmarks/`) use it.
+KEYS: Final = 10_000
+"""Keys are drawn from this many at random."""
+
+VALUE: Final = b"x" * 100
+
+WARM_UP_S: Final = 0.2
+"""Replies during this time at the beginning do not count."""
+
+KEYS_AT_ONCE: Final = 500
+"""Keys that one command looks for or removes."""
+
+_ENDLESS: Final = 1 << 62
+
+COMMANDS: Final[dict[str, Callable[[bytes], tuple[bytes, ...]]]] = {
+    "SET": lambda key: (b"SET", key, VALUE),
+    "GET": lambda key: (b"GET", key),
+    "INCR": lambda key: (b"INCR", key + b":sum"),
+    "HSET": lambda key: (b"HSET", key + b":hash", b"field", VALUE),
+}
+
+SUFFIXES: Final = ("", ":sum", ":hash")
+"""Each kind of value has keys of its own."""
 
 
 class LoadFailed(Exception):
@@ -79,29 +99,6 @@ def figures(latencies_s: list[float], requests: int, elapsed_s: float) -> Figure
     return Figures(rps=requests / elapsed_s, p50_ms=percent[49] * 1e3, p99_ms=percent[98] * 1e3)
 
 
-KEYS: Final = 10_000
-"""Keys are drawn from this many at random."""
-
-VALUE: Final = b"x" * 100
-
-WARM_UP_S: Final = 0.2
-"""Replies during this time at the beginning do not count."""
-
-KEYS_AT_ONCE: Final = 500
-"""Keys that one command looks for or removes."""
-
-_ENDLESS: Final = 1 << 62
-
-COMMANDS: Final[dict[str, Callable[[bytes], tuple[bytes, ...]]]] = {
-    "SET": lambda key: (b"SET", key, VALUE),
-    "GET": lambda key: (b"GET", key),
-    "INCR": lambda key: (b"INCR", key + b":sum"),
-    "HSET": lambda key: (b"HSET", key + b":hash", b"field", VALUE),
-}
-SUFFIXES: Final = ("", ":sum", ":hash")
-"""Each kind of value has keys of its own."""
-
-
 @dataclass(frozen=True, slots=True)
 class Workload:
     """One row of the table."""
@@ -152,9 +149,9 @@ class _Client(asyncio.Protocol):
         self._sent = self._left = self._run.take(self._workload.pipeline)
         if not self._sent:
             return
-        words, prefix = COMMANDS[self._workload.command], self._prefix
+        args_of, prefix = COMMANDS[self._workload.command], self._prefix
         keys = [b"%b%d" % (prefix, int(random.random() * KEYS)) for _ in range(self._sent)]
-        pipeline = b"".join([packed(words(key)) for key in keys])
+        pipeline = b"".join([packed(args_of(key)) for key in keys])
         self._sent_s = time.perf_counter()
         self._transport.write(pipeline)
 

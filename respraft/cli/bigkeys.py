@@ -123,7 +123,7 @@ class Survey:
 
     def _ask(self, commands: Sequence[Sequence[str | bytes]]) -> list[Any]:
         """Send commands at once, and return the replies."""
-        self._connection.send(packed(words) for words in commands)
+        self._connection.send(packed(args) for args in commands)
         replies = [self._connection.reply() for _ in commands]
         for reply in replies:
             if isinstance(reply, ServerError) and str(reply).startswith("NOPERM"):

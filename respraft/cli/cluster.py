@@ -1,4 +1,4 @@
-"""`respraft cluster`: run a cluster on one machine, for tests.
+"""`respraft cluster`: run a cluster on one host, for tests.
 
 The launcher writes a configuration file for each node, starts a `respraft server` process for each, shows
 their logs, and stops them after Ctrl-C. It does not restart a node that has ended, so that you can watch the

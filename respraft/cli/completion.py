@@ -1,4 +1,4 @@
-"""Scripts with which shells complete the words of the program. shtab makes them from the parser."""
+"""Shell completion scripts. shtab generates them from the parser."""
 
 import argparse
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The commands of the command line that save data and move it: backup, restore, verify, export and import.
+"""The subcommands that save and move data: backup, restore, verify, export and import.
 
 This module parses the arguments, shows the progress and the result, and turns errors into one line. The work
 is in `backup/` and `migration/`, which it imports only when they are needed.
@@ -50,7 +50,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         type=int,
         default=SPEED_MIB,
         metavar="MIB",
-        help="highest speed in MiB per second; 0: no limit (default: %(default)s)",
+        help="rate limit in MiB per second; 0: no limit (default: %(default)s)",
     )
     backup.add_argument(
         "--stale",
@@ -82,7 +82,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     export = commands.add_parser(
         "export",
         help="write all data as an RDB file, which Redis loads",
-        description="Write an RDB file with all keys, their deadlines and the libraries of functions. "
+        description="Write an RDB file with all keys, their TTLs and the function libraries. "
         "Redis 7.0 and later versions load it. The cluster serves clients meanwhile.",
     )
     add_server(export, ", or the file of a backup")
@@ -92,7 +92,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
     load = commands.add_parser(
         "import",
-        help="bring data from an RDB file or from a running Redis into a cluster",
+        help="import an RDB file, or replicate a running Redis server",
         description="Import an RDB file of Redis 2.8 to 7.2. Or follow a running Redis server, until you "
         "press Ctrl-C or until the copy is up to date. Keys with the same names are replaced, and other keys "
         "stay. So the command can be repeated.",
@@ -104,7 +104,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     )
     add_server(load)
     load.add_argument(
-        "--until-equal", action="store_true", help="end when a running server has nothing that is not copied"
+        "--until-equal", action="store_true", help="exit when the copy of a running server is up to date"
     )
     _add_scratch(load)
     load.set_defaults(run=_import)
@@ -148,7 +148,7 @@ def _add_scratch(parser: argparse.ArgumentParser) -> None:
         "--scratch",
         type=Path,
         metavar="DIR",
-        help="where there is space for all data (default: the directory for temporary files)",
+        help="scratch directory with space for all data (default: the directory for temporary files)",
     )
 
 

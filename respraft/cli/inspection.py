@@ -1,4 +1,4 @@
-"""The commands of the command line that examine a running server: status, bigkeys and bench.
+"""The subcommands that examine a running server: status, bigkeys and bench.
 
 This module parses the arguments, shows the result, and turns errors into one line. Exit codes are those of
 `main.py`.
@@ -36,7 +36,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "status",
         help="show the whole cluster, what is wrong, and what to do",
         description="Ask each member of a cluster for its state, and say what is wrong and what to do. "
-        "The exit code is 1 if something is wrong, and else 0.",
+        "The exit code is 1 if something is wrong, otherwise 0.",
     )
     add_server(status)
     status.add_argument(
@@ -62,9 +62,9 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     bench = commands.add_parser(
         "bench",
         help="measure the speed of a few commands",
-        description="Send SET, GET, INCR and HSET with one client and with many. Show how many replies "
-        "come each second, and how long clients wait. This command needs a processor core of its own, so run "
-        "it on another machine than the nodes. Otherwise its figures are too low. All its keys begin with a "
+        description="Send SET, GET, INCR and HSET with one client and with many. Show throughput "
+        "and latency. This command needs a processor core of its own, so run "
+        "it on another host than the nodes. Otherwise its figures are too low. All its keys begin with a "
         "prefix. The command removes them at the end, also after Ctrl-C.",
     )
     add_server(bench)
@@ -81,7 +81,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         metavar="N",
         help="number of clients (default: %(default)s). Each command is also measured with one client",
     )
-    bench.add_argument("--prefix", default=PREFIX, help="how the keys begin (default: %(default)s)")
+    bench.add_argument("--prefix", default=PREFIX, help="prefix of the keys (default: %(default)s)")
     bench.set_defaults(look=_bench)
 
 

@@ -1,5 +1,4 @@
-"""The command line: `respraft server`, `cluster`, `repair`, `recover` and `skip`, and those of
-`data.py` and `inspection.py`.
+"""The `respraft` program: its parser, and the entry points of its subcommands.
 
 This module parses the arguments and calls other modules. It imports them only for the command that needs
 them, so that `--version` does not load RocksDB.
@@ -17,7 +16,7 @@ Exit codes:
 import argparse
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -44,11 +43,11 @@ def main(argv: Sequence[str] | None = None) -> int:
         if arguments.command == "server":
             return _server(arguments.config)
         if arguments.command == "repair":
-            return _repair(arguments)
+            return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
         if arguments.command == "recover":
-            return _recover(arguments)
+            return _rescue(_recover, arguments, "")
         if arguments.command == "skip":
-            return _skip(arguments)
+            return _rescue(_skip, arguments, ". Run this command again")
         if arguments.command == "completion":
             return _completion(arguments.shell)
         if "look" in arguments:
@@ -83,8 +82,8 @@ def make_parser() -> argparse.ArgumentParser:
 
     cluster = commands.add_parser(
         "cluster",
-        help="run a cluster on this machine, for tests",
-        description="Run a cluster on this machine until Ctrl-C. The data is kept for the next start. "
+        help="run a cluster on this host, for tests",
+        description="Run a cluster on this host until Ctrl-C. The data is kept for the next start. "
         "Node i serves clients on PORT+i-1, peers on PORT+100+i-1 and HTTP on PORT+200+i-1.",
     )
     cluster.add_argument(
@@ -105,8 +104,8 @@ def make_parser() -> argparse.ArgumentParser:
     data.add_parsers(commands)
     completion = commands.add_parser(
         "completion",
-        help="print a script with which a shell completes words",
-        description="Print a script for the Tab key of a shell. For bash, put this line into ~/.bashrc: "
+        help="print a shell completion script",
+        description="Print a shell completion script. For bash, put this line into ~/.bashrc: "
         'eval "$(respraft completion bash)". For zsh, put the same line into ~/.zshrc, with zsh '
         "in place of bash. For fish, "
         "put this line into ~/.config/fish/config.fish: respraft completion fish | source",
@@ -125,7 +124,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         "other nodes.",
     )
     repair.add_argument(
-        "--rejoin", action="store_true", required=True, help="required; other repairs do not exist"
+        "--rejoin", action="store_true", required=True, help="required: the only kind of repair"
     )
     repair.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
     repair.add_argument(
@@ -141,7 +140,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
     )
     recover = commands.add_parser(
         "recover",
-        help="make a cluster of one node when the majority is lost for ever",
+        help="make a cluster of one node after the quorum is permanently lost",
         description="Make a stopped node the only member of a new cluster with its data. Writes may be lost. "
         "The command says which, and asks first.",
     )
@@ -167,47 +166,56 @@ def _completion(shell: str) -> int:
     return 0
 
 
-def _recover(arguments: argparse.Namespace) -> int:
-    config = load(arguments.config)
-    check_data_dir(config)
-    from respraft.cli.recover import RecoverRefused, look, recover
+def _rescue(command: Callable[[argparse.Namespace], int], arguments: argparse.Namespace, advice: str) -> int:
+    """Run a subcommand on the data directory of a stopped node. `advice` follows the text of a disk error."""
     from respraft.storage.interface import StartRefused, StorageFailed
 
     try:
-        survivor = look(config)
-        print(survivor.report())
-        if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
-            return EXIT_FAILED
-        print(f"\n{recover(config)}")
-    except (RecoverRefused, StartRefused) as error:
+        return command(arguments)
+    except StartRefused as error:
         print(f"respraft: {error}", file=sys.stderr)
         return EXIT_WRONG
     except (StorageFailed, OSError) as error:
-        print(f"respraft: {error}", file=sys.stderr)
+        print(f"respraft: {error}{advice}", file=sys.stderr)
         return EXIT_STORAGE_FAILED
+
+
+def _repair(arguments: argparse.Namespace) -> int:
+    from respraft.cli.repair import rejoin
+
+    config = load(arguments.config)
+    for contact in arguments.contacts:
+        parse_address(contact)
+    check_data_dir(config)
+    print(rejoin(config, contacts=arguments.contacts, insist=arguments.insist))
+    return 0
+
+
+def _recover(arguments: argparse.Namespace) -> int:
+    from respraft.cli.recover import look, recover
+
+    config = load(arguments.config)
+    check_data_dir(config)
+    survivor = look(config)
+    print(survivor.report())
+    if not (arguments.yes or _confirms("the name of the cluster", survivor.cluster_id)):
+        return EXIT_FAILED
+    print(f"\n{recover(config)}")
     return 0
 
 
 def _skip(arguments: argparse.Namespace) -> int:
-    config = load(arguments.config)
-    from respraft.cli.skip import SkipRefused, look, skip
-    from respraft.storage.interface import StartRefused, StorageFailed
+    from respraft.cli.skip import look, skip
 
-    try:
-        poison = look(config, arguments.index, arguments.term)
-        if not poison.lines:
-            print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
-            return 0
-        print(poison.report())
-        if not (arguments.yes or _confirms("the index of the entry", str(arguments.index))):
-            return EXIT_FAILED
-        print(f"\n{skip(config, arguments.index, arguments.term)}")
-    except (SkipRefused, StartRefused) as error:
-        print(f"respraft: {error}", file=sys.stderr)
-        return EXIT_WRONG
-    except (StorageFailed, OSError) as error:
-        print(f"respraft: {error}. Run this command again", file=sys.stderr)
-        return EXIT_STORAGE_FAILED
+    config = load(arguments.config)
+    poison = look(config, arguments.index, arguments.term)
+    if not poison.lines:
+        print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
+        return 0
+    print(poison.report())
+    if not (arguments.yes or _confirms("the index of the entry", str(arguments.index))):
+        return EXIT_FAILED
+    print(f"\n{skip(config, arguments.index, arguments.term)}")
     return 0
 
 
@@ -218,25 +226,6 @@ def _confirms(what: str, answer: str) -> bool:
     if not confirmed:
         print("Nothing was changed.")
     return confirmed
-
-
-def _repair(arguments: argparse.Namespace) -> int:
-    config = load(arguments.config)
-    for contact in arguments.contacts:
-        parse_address(contact)
-    check_data_dir(config)
-    from respraft.cli.repair import RepairRefused, rejoin
-    from respraft.storage.interface import StartRefused, StorageFailed
-
-    try:
-        print(rejoin(config, contacts=arguments.contacts, insist=arguments.insist))
-    except (RepairRefused, StartRefused) as error:
-        print(f"respraft: {error}", file=sys.stderr)
-        return EXIT_WRONG
-    except (StorageFailed, OSError) as error:
-        print(f"respraft: {error}. The repair is not complete. Run this command again", file=sys.stderr)
-        return EXIT_STORAGE_FAILED
-    return 0
 
 
 def _server(config_path: Path) -> int:

@@ -1,4 +1,4 @@
-"""Shows on stderr how far a command of the command line is."""
+"""Progress bars on stderr."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

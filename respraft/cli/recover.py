@@ -1,4 +1,4 @@
-"""`respraft recover`: make a cluster of one node when the majority of the nodes is lost for ever.
+"""`respraft recover`: make a cluster of one node after the quorum is permanently lost.
 
 A survivor has a log, but no majority that could elect it. This command appends a configuration to its log in
 which it is the only member. So the node can elect itself, and everything in its log counts as committed.
@@ -18,7 +18,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.config import Config
+from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.raft.ready import HardState
@@ -32,7 +32,7 @@ _READ_BYTES: Final = 8 << 20
 """Memory for each part of the log."""
 
 
-class RecoverRefused(Exception):
+class RecoverRefused(ConfigError):
     """There is nothing to recover. Nothing was changed. The message says why."""
 
 
@@ -45,7 +45,7 @@ class Survivor:
     index: int
     term: int
     time_ms: int
-    """Of its last log entry."""
+    """The time of its last log entry."""
     members: tuple[Member, ...]
 
     def report(self) -> str:

@@ -5,8 +5,8 @@ help to elect a leader that lacks acknowledged writes. The other nodes have all 
 node can start again with an empty directory. It keeps its addresses, gets a new id from the cluster, and
 becomes a voter when it has caught up. Nothing is deleted.
 
-    respraft repair     moves log, mark and states to set-aside-TIME/, and leaves instructions for the next
-    start respraft server     asks a member to replace the old id by this node ──> learner ──> voter
+    respraft repair     moves log, mark and states to set-aside-TIME/, and leaves a note for the next start
+    respraft server     asks a member to replace the old id by this node ──> learner ──> voter
 
 The configuration file stays as it is. Its `node.id` is the old id, and the directory says so.
 
@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.config import Config
+from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
@@ -40,7 +40,7 @@ _READ_BYTES: Final = 8 << 20
 """Memory for reading an old state."""
 
 
-class RepairRefused(Exception):
+class RepairRefused(ConfigError):
     """The repair would be wrong. Nothing was changed. The message says why, and what to do."""
 
 

@@ -1,7 +1,7 @@
 """The process of `respraft server`: one node with its ports, until SIGTERM or SIGINT.
 
 Start: open and check the data directory, then listen for peers, clients and HTTP.
-Stop: hand leadership over, accept no new clients, answer the commands in flight, flush the state, close the
+Stop: transfer leadership, accept no new clients, answer the commands in flight, flush the state, close the
 log.
 """
 
@@ -47,8 +47,9 @@ from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_interface import StateStore
 
 SWITCH_INTERVAL_S: Final = 0.0005
-"""How long a thread may run while another one waits for the interpreter. With Python's default of 5 ms, the
-event loop would delay the thread that writes the log by up to 5 ms."""
+"""How long a thread may run while another one waits for the GIL. With Python's default of 5 ms, the event
+loop would delay the thread that writes the log by up to 5 ms.
+"""
 
 DRAIN_S: Final = 5.0
 """How long a stopping node waits for the commands in flight."""
@@ -60,7 +61,7 @@ def serve(config: Config) -> int:
     """Run a node until SIGTERM or SIGINT; return the process's exit status."""
     limit_allocator()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    locale.setlocale(locale.LC_ALL, "C")  # What Lua takes for a letter must be the same on all nodes.
+    locale.setlocale(locale.LC_ALL, "C")  # Lua's character classes must be the same on all nodes.
     events = EventLog()
     events.begin()
     try:

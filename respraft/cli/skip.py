@@ -13,7 +13,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.config import Config
+from respraft.config import Config, ConfigError
 from respraft.engine.acl_users import original
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
@@ -27,10 +27,10 @@ from respraft.storage.log import RocksLog, open_log
 from respraft.storage.state_files import read_stopped
 
 LINE_CHARACTERS_MAX: Final = 200
-"""Of a command on the terminal. The file has the whole command."""
+"""The length of a command on the terminal. The file has the whole command."""
 
 
-class SkipRefused(Exception):
+class SkipRefused(ConfigError):
     """The entry cannot be skipped on this node. Nothing was changed. The message says why."""
 
 

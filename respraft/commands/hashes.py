@@ -194,7 +194,7 @@ def _read_all(ctx: Context, args: Args) -> list[bytes]:
     found = ctx.open(Hash, args[1])
     if not found.collection:
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
-        return found.words()
+        return found.flat()
     ctx.spend_bytes(found.size)
 
     def part(first: int, last: int) -> list[bytes]:

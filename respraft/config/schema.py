@@ -30,9 +30,6 @@ from respraft.config.values import (
     secret,
 )
 
-# The section [tls] of the configuration, and the modes of ports.
-
-
 OFF: Final = "off"
 OPTIONAL: Final = "optional"
 REQUIRED: Final = "required"
@@ -40,37 +37,56 @@ MODES: Final = (OFF, OPTIONAL, REQUIRED)
 """Modes of `client.tls`, `peer.tls` and `http.tls`."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TlsConfig:
-    """[tls]: the certificate of this node, for all ports that use TLS. Changed files are used without a
-    restart."""
+NODE_ID_MAX: Final = (1 << 31) - 1
 
-    certificate_file: str = ""
-    """File with the certificate, in PEM format. Certificates between it and the authority follow in the same
-    file."""
+SECRETS_MAX: Final = 4
+"""Lines of `cluster.secret_file`."""
 
-    key_file: str = ""
-    """File with the private key, without a password. Empty: it is in `certificate_file`. It should have mode
-    600."""
-
-    ca_file: str = ""
-    """File with the certificates of the authorities that sign the certificates of nodes and clients. For
-    nodes, use an authority of your own: whoever has a certificate from it can join."""
-
-    verify_clients: bool = False
-    """Accept only Redis clients that have a certificate from `ca_file`, like `tls-auth-clients` in Redis."""
-
-    def __post_init__(self) -> None:
-        if self.verify_clients and not self.ca_file:
-            raise ConfigError("tls.verify_clients is true, so tls.ca_file must name the authority")
-
-
-# The section [client] of the configuration.
-
-
-_DAY_MS: Final = 24 * 60 * 60 * 1000
 KEY_EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
 """Letters that `notify_keyspace_events` may contain, as in Redis."""
+
+TICK_MS: Final = 10
+"""Duration of one tick, the only unit of time in the Raft core. A shorter tick would not help, because a busy
+event loop is late by some milliseconds. With a longer tick, timeouts would be less exact."""
+
+ELECTION_TIMEOUT_MS_MAX: Final = 600_000
+
+READ_MODES: Final = ("read-index", "lease")
+
+_DAY_MS: Final = 24 * 60 * 60 * 1000
+
+_ELECTION_PER_HEARTBEAT_MIN: Final = 5
+
+_CLUSTER_ID_CHARACTERS_MAX: Final = 64
+
+_MEMBERS_MAX: Final = 64
+
+_SECRET_CHARACTERS_MIN: Final = 16
+"""An attacker who has recorded a handshake can test guesses without contacting a node. So a short secret can
+be found."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeConfig:
+    """[node]: the id, the data directory and the watchdog of this node."""
+
+    data_dir: Path
+    """Directory for the data of this node; no other node may use it. A relative path starts at the directory
+    in which the server is started."""
+
+    id: int = limit(0, 0, NODE_ID_MAX)
+    """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
+    again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
+    it."""
+
+    watchdog_s: int = limit(20, 0, 24 * 60 * 60)
+    """A node that is stuck for this many seconds in one command exits. A whole log entry may take 15 times as
+    long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
+    and pauses of the process, do not count. 0: never.
+    """
+
+    def __post_init__(self) -> None:
+        check_ranges("node", self)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,15 +109,15 @@ class ClientConfig:
     """Password that clients must send with AUTH or HELLO, as in Redis. The user is `default`. All nodes of a
     cluster need the same password. Use a long random one, for example from `openssl rand -hex 32`: an
     attacker may try passwords as fast as the network allows. Without a password, the node serves only clients
-    on its own machine."""
+    on its own host.
+    """
 
     requirepass_file: str = ""
     """File that contains only the password, in one line. Use it instead of `requirepass`. It should have mode
     600."""
 
     acl_file: str = ""
-    """File for ACL SAVE and ACL LOAD, in Redis's format. It is not needed to keep users: all nodes have them,
-    also after a restart."""
+    """File for ACL SAVE and ACL LOAD, in Redis's format. Users are replicated and durable without it."""
 
     slowlog_slower_than_us: int = limit(10_000, -1, (1 << 31) - 1)
     """SLOWLOG shows commands that keep the node busy for this many microseconds or longer. -1: none."""
@@ -110,30 +126,33 @@ class ClientConfig:
     """How many commands SLOWLOG keeps."""
 
     latency_threshold_ms: int = limit(0, 0, (1 << 31) - 1)
-    """LATENCY notes commands that keep the node busy for this many milliseconds or longer. 0: none."""
+    """LATENCY records commands that keep the node busy for this many milliseconds or longer. 0: none."""
 
     large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
     """If a command uses a collection with more elements than this, the metrics and the log show it. It may be
-    a queue that no program reads. 0: the number of elements does not matter."""
+    a queue that no program reads. 0: no limit.
+    """
 
     large_collection_bytes: int = limit(256 * MIB, 0, 1 << 50)
-    """As `large_collection_elements`, for the bytes of a collection. 0: the bytes do not matter."""
+    """As `large_collection_elements`, for the bytes of a collection. 0: no limit."""
 
     acl_log_max: int = limit(128, 0, 100_000)
-    """How many refusals ACL LOG shows: commands that a user may not run, and wrong passwords."""
+    """How many entries ACL LOG keeps: commands that a user may not run, and wrong passwords."""
 
     tracking_keys_max: int = limit(1_000_000, 0, 1 << 40)
-    """How many keys this node remembers for clients that cache values (CLIENT TRACKING). Above it, clients
-    are told to forget the oldest ones. 0: any number. Their names never take more than 128 MiB."""
+    """How many keys this node tracks for client-side caching (CLIENT TRACKING). Above it, the oldest keys are
+    invalidated. 0: no limit. Their names never take more than 128 MiB.
+    """
 
     trust_network: bool = False
-    """Serve clients on other machines without a password. Anybody who can reach the port can then read,
-    change and delete all data."""
+    """Serve clients on other hosts without a password. Anybody who can reach the port can then read, change
+    and delete all data.
+    """
 
     max_clients: int = limit(10_000, 1, 1_000_000)
     """Maximum number of connections, as in Redis. Each one needs a file descriptor. Above it, a new
-    connection closes the oldest one that has not sent the password. If all have sent it, the new one is
-    refused."""
+    connection closes the oldest one that is not authenticated. If all are, the new one is refused.
+    """
 
     park_ms: int = limit(3000, 0, _DAY_MS)
     """How long a command waits if there is no leader. After that, it is refused with CLUSTERDOWN and is not
@@ -146,9 +165,10 @@ class ClientConfig:
     get TIMEOUT instead of CLUSTERDOWN, which says that the command was not executed."""
 
     max_stale_ms: int = limit(5000, 10, _DAY_MS)
-    """Maximum age of the data that a connection may get after READONLY. Such reads do not ask the leader, so
+    """Maximum staleness of the reads of a connection after READONLY. Such reads do not ask the leader, so
     they work even if there is none. If the node's data is older, they wait like other reads. READONLY has no
-    effect on a leader, nor on a connection that was open while its node led."""
+    effect on a leader, nor on a connection that was open while its node led.
+    """
 
     bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)
     """Maximum size of one argument, which is a key or a value."""
@@ -193,13 +213,15 @@ class ClientConfig:
     """Seconds without a request after which a connection is closed. 0: never, as in Redis."""
 
     notify_keyspace_events: str = ""
-    """Key events that this node publishes: the letters of Redis's `notify-keyspace-events`. For example, "Ex"
-    tells subscribers which keys have expired, and "KEA" tells them about all changes. CONFIG SET
-    changes this on all nodes."""
+    """Keyspace notifications that this node publishes: the letters of Redis's `notify-keyspace-events`. For
+    example, "Ex" tells subscribers which keys have expired, and "KEA" tells them about all changes. CONFIG
+    SET changes this on all nodes.
+    """
 
     group_commands_max: int = limit(1024, 1, 65_536)
-    """Maximum number of commands of one connection that are executed together. Between the parts of a longer
-    pipeline, the node executes commands of other connections."""
+    """Maximum number of commands of one connection that are executed as one group. Between the parts of a
+    longer pipeline, the node executes commands of other connections.
+    """
 
     def __post_init__(self) -> None:
         check_ranges("client", self)
@@ -233,172 +255,6 @@ class ClientConfig:
             )
 
 
-# The [raft] section of the configuration: timing and size limits of the consensus core.
-
-
-TICK_MS: Final = 10
-"""Duration of one tick, the only unit of time in the Raft core. A shorter tick would not help, because a busy
-event loop is late by some milliseconds. With a longer tick, timeouts would be less exact."""
-
-ELECTION_TIMEOUT_MS_MAX: Final = 600_000
-READ_MODES: Final = ("read-index", "lease")
-_ELECTION_PER_HEARTBEAT_MIN: Final = 5
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RaftConfig:
-    """[raft]: timing and size limits of the consensus core. Use the same values on every node."""
-
-    heartbeat_ms: int = limit(100, TICK_MS, 60_000)
-    """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms."""
-
-    election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
-    """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:
-    the exact time is random. So this value limits the pause when a leader fails. A multiple of 10 ms. To
-    change it, restart the nodes one by one."""
-
-    read_mode: str = "read-index"
-    """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of
-    heartbeats, which all waiting reads share. "lease": after it has sent a round that a majority answers, it
-    needs no other round for 85 % of an election timeout. This saves time, but relies on the clocks: no node's
-    monotonic clock may run more than 15 % faster than another one's, and no clock may stop while others run,
-    as in a suspended virtual machine. The leader's setting counts. To change it, restart the nodes one by
-    one."""
-
-    append_bytes_max: int = limit(MIB, 1, 256 * MIB)
-    """Maximum size of the log entries in one message to a follower. A larger entry is sent alone."""
-
-    inflight_appends_max: int = limit(128, 1, 65_536)
-    """Maximum number of messages with log entries that one follower has not answered yet."""
-
-    inflight_bytes_max: int = limit(16 * MIB, 1, 4 * GIB)
-    """Maximum size of these messages. It limits the memory that the leader needs for a slow follower."""
-
-    entry_cache_bytes: int = limit(8 * MIB, 0, 4 * GIB)
-    """Memory for recent log entries. Entries that are sent to followers or applied are nearly always
-    there."""
-
-    unwritten_bytes_max: int = limit(128 * MIB, KIB, 16 * GIB)
-    """Maximum size of the log entries that wait for the leader's own disk. Above it, the leader appends no
-    entries for a while. Nothing else limits them, because the other nodes can commit entries without the
-    leader's disk. The default is twice `client.in_flight_bytes_max`; only a failing disk is that far
-    behind."""
-
-    batch_commands_max: int = limit(4096, 1, 65_536)
-    """Maximum number of commands in one log entry."""
-
-    batch_bytes_max: int = limit(256 * KIB, 1, 256 * MIB)
-    """Maximum size of the commands in one log entry. A larger command has an entry for itself."""
-
-    pack_bytes_min: int = limit(KIB, 0, 4 * GIB)
-    """Log entries of at least this size are compressed with LZ4 if that saves an eighth of it: on the
-    network, in the logs and in memory. Trying takes 0.2 ms for 1 MiB."""
-
-    compact_bytes: int = limit(64 * MIB, KIB, 64 * GIB)
-    """When this much log was applied, the node flushes its state to disk and deletes the beginning of the
-    log. This limits the size of the log, and the time of a start after a crash: 64 MiB of small SETs take 0.3
-    s."""
-
-    compact_entries: int = limit(50_000, 1, 1_000_000_000)
-    """The same limit as a number of entries. At a start, each entry takes 2 us, however small it is."""
-
-    keep_bytes: int = limit(8 * MIB, 0, 64 * GIB)
-    """Size of the applied log that is not deleted, so that a node that was away for a moment needs no
-    snapshot."""
-
-    keep_entries: int = limit(10_000, 0, 1_000_000_000)
-    """The same limit as a number of entries. The limit that keeps fewer entries counts."""
-
-    keep_bytes_max: int = limit(GIB, KIB, 1024 * GIB)
-    """Maximum size of the log that is kept for connected followers that are behind, or that receive a
-    snapshot. Above it, the beginning of the log is deleted, and these followers need a new snapshot. The
-    value must exceed what is written while a snapshot is sent, or such a follower never catches up."""
-
-    def __post_init__(self) -> None:
-        check_ranges("raft", self)
-        if self.read_mode not in READ_MODES:
-            raise ConfigError(
-                f"raft.read_mode is {self.read_mode!r}; it must be {' or '.join(map(repr, READ_MODES))}"
-            )
-        for key, value in (
-            ("heartbeat_ms", self.heartbeat_ms),
-            ("election_timeout_ms", self.election_timeout_ms),
-        ):
-            if value % TICK_MS:
-                raise ConfigError(f"raft.{key} is {value}; it must be a multiple of {TICK_MS}")
-        least = _ELECTION_PER_HEARTBEAT_MIN * self.heartbeat_ms
-        if self.election_timeout_ms < least:
-            raise ConfigError(
-                f"raft.election_timeout_ms is {self.election_timeout_ms}; it must be at least "
-                f"{_ELECTION_PER_HEARTBEAT_MIN} times raft.heartbeat_ms, which is {least}. Otherwise a "
-                f"few lost heartbeats cause an election"
-            )
-
-    @property
-    def heartbeat_ticks(self) -> int:
-        """`heartbeat_ms` in ticks of the core."""
-        return self.heartbeat_ms // TICK_MS
-
-    @property
-    def election_ticks(self) -> int:
-        """`election_timeout_ms` in ticks of the core."""
-        return self.election_timeout_ms // TICK_MS
-
-
-# The section [backup] of the configuration.
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupConfig:
-    """[backup]: backups that this node makes by itself. Each node that has a directory here makes its own, so
-    the loss of one machine is not the loss of all backups. `respraft restore` makes a new cluster of one."""
-
-    directory: str = ""
-    """Where this node writes its backups. Use another disk than that of the data. Empty: it makes none."""
-
-    interval_s: int = limit(24 * 60 * 60, 1, 365 * 24 * 60 * 60)
-    """Seconds from one backup to the next. A restart does not change when the next one is due."""
-
-    keep: int = limit(7, 1, 100_000)
-    """How many backups of this node stay in the directory. The oldest ones are deleted after a new one is
-    complete."""
-
-    def __post_init__(self) -> None:
-        check_ranges("backup", self)
-
-
-NODE_ID_MAX: Final = (1 << 31) - 1
-_CLUSTER_ID_CHARACTERS_MAX: Final = 64
-_MEMBERS_MAX: Final = 64
-_SECRET_CHARACTERS_MIN: Final = 16
-"""An attacker who has recorded a handshake can test guesses without contacting a node. So a short secret can
-be found."""
-SECRETS_MAX: Final = 4
-"""Lines of `cluster.secret_file`."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NodeConfig:
-    """[node]: the id, the data directory and the watchdog of this node."""
-
-    data_dir: Path
-    """Directory for the data of this node; no other node may use it. A relative path starts at the directory
-    in which the server is started."""
-
-    id: int = limit(0, 0, NODE_ID_MAX)
-    """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
-    again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
-    it."""
-
-    watchdog_s: int = limit(20, 0, 24 * 60 * 60)
-    """A node that is stuck for so many seconds in one command exits. A whole log entry may take 15 times as
-    long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
-    and pauses of the process, do not count. 0: never."""
-
-    def __post_init__(self) -> None:
-        check_ranges("node", self)
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerConfig:
     """[peer]: the port for the other nodes, and the connections to them."""
@@ -415,8 +271,9 @@ class PeerConfig:
     """Address that this node tells the other nodes, if it is not `listen`. See `client.advertise`."""
 
     trust_network: bool = False
-    """Listen on an address that other machines can reach, without `cluster.secret`. Anybody who can reach the
-    port can then read, change and delete all data, and stop the cluster."""
+    """Listen on an address that other hosts can reach, without `cluster.secret`. Anybody who can reach the
+    port can then read, change and delete all data, and stop the cluster.
+    """
 
     queue_bytes_max: int = limit(64 * MIB, 64 * KIB, 4 * GIB)
     """Maximum size of the messages that wait for one peer. Further messages are dropped, and Raft sends them
@@ -426,11 +283,10 @@ class PeerConfig:
     """Maximum length of a frame. A connection that announces a longer one is closed."""
 
     fragment_bytes: int = limit(256 * KIB, KIB, 32 * MIB)
-    """A longer message is sent in pieces of this size, with heartbeats between them. At 1 Gbit/s, a piece
-    takes 2 ms."""
+    """A longer message is sent in fragments of this size, with heartbeats between them."""
 
     message_bytes_max: int = limit(512 * MIB, KIB, 8 * GIB)
-    """Maximum size of a message that arrives in pieces. The largest batch must fit."""
+    """Maximum size of a message that arrives in fragments. The largest batch must fit."""
 
     reconnect_ms_max: int = limit(1000, 10, 60_000)
     """Maximum pause between two attempts to connect to a peer. The pauses between the first attempts are
@@ -476,6 +332,30 @@ class HttpConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TlsConfig:
+    """[tls]: the certificate of this node, for all ports with TLS. Changed files are reloaded."""
+
+    certificate_file: str = ""
+    """File with the certificate, in PEM format. Intermediate certificates follow in the same file."""
+
+    key_file: str = ""
+    """File with the private key, without a password. Empty: it is in `certificate_file`. It should have mode
+    600."""
+
+    ca_file: str = ""
+    """File with the certificate authorities (CAs) that sign the certificates of nodes and clients. For nodes,
+    use a CA of your own: whoever has a certificate from it can join.
+    """
+
+    verify_clients: bool = False
+    """Accept only Redis clients that have a certificate from `ca_file`, like `tls-auth-clients` in Redis."""
+
+    def __post_init__(self) -> None:
+        if self.verify_clients and not self.ca_file:
+            raise ConfigError("tls.verify_clients is true, so tls.ca_file must name the authority")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MemberConfig:
     """One entry of `cluster.members`: a node and its addresses."""
 
@@ -512,7 +392,8 @@ class ClusterConfig:
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
     Use a long random one, for example from `openssl rand -hex 32`. Without a secret, `peer.listen` must be an
-    address that only this machine can reach."""
+    address that only this host can reach.
+    """
 
     secret_file: str = ""
     """File that contains only the secret, in one line. Use it instead of `secret`. It should have mode 600.
@@ -549,37 +430,165 @@ class ClusterConfig:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RaftConfig:
+    """[raft]: timing and size limits of the consensus core. Use the same values on every node."""
+
+    heartbeat_ms: int = limit(100, TICK_MS, 60_000)
+    """A leader that has sent nothing else for this long sends a heartbeat. A multiple of 10 ms."""
+
+    election_timeout_ms: int = limit(500, 5 * TICK_MS, ELECTION_TIMEOUT_MS_MAX)
+    """A follower starts an election if it has not heard from a leader for this long, or up to twice as long:
+    the exact time is random. So this value limits the pause when a leader fails. A multiple of 10 ms. To
+    change it, restart the nodes one by one."""
+
+    read_mode: str = "read-index"
+    """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of
+    heartbeats, which all waiting reads share. "lease": after it has sent a round that a majority answers, it
+    needs no other round for 85 % of an election timeout. This saves time, but relies on the clocks: no node's
+    monotonic clock may run more than 15 % faster than another one's, and no clock may stop while others run,
+    as in a suspended virtual machine. The leader's setting counts. To change it, restart the nodes one by
+    one."""
+
+    append_bytes_max: int = limit(MIB, 1, 256 * MIB)
+    """Maximum size of the log entries in one AppendEntries message. A larger entry is sent alone."""
+
+    inflight_appends_max: int = limit(128, 1, 65_536)
+    """Maximum number of AppendEntries messages that one follower has not answered yet."""
+
+    inflight_bytes_max: int = limit(16 * MIB, 1, 4 * GIB)
+    """Maximum size of these messages. It limits the memory that the leader needs for a slow follower."""
+
+    entry_cache_bytes: int = limit(8 * MIB, 0, 4 * GIB)
+    """Memory for recent log entries. Entries that are sent to followers or applied are nearly always
+    there."""
+
+    unwritten_bytes_max: int = limit(128 * MIB, KIB, 16 * GIB)
+    """Maximum size of the log entries that wait for the leader's own disk. Above it, the leader appends no
+    entries for a while. Nothing else limits them, because the other nodes can commit entries without the
+    leader's disk. The default is twice `client.in_flight_bytes_max`; only a failing disk is that far
+    behind."""
+
+    batch_commands_max: int = limit(4096, 1, 65_536)
+    """Maximum number of commands in one log entry."""
+
+    batch_bytes_max: int = limit(256 * KIB, 1, 256 * MIB)
+    """Maximum size of the commands in one log entry. A larger command has an entry for itself."""
+
+    pack_bytes_min: int = limit(KIB, 0, 4 * GIB)
+    """Log entries of at least this size are compressed with LZ4 if that saves an eighth of it: on the
+    network, in the logs and in memory.
+    """
+
+    compact_bytes: int = limit(64 * MIB, KIB, 64 * GIB)
+    """When this much log was applied, the node flushes its state to disk and compacts the log. This limits
+    the size of the log, and the time of a start after a crash.
+    """
+
+    compact_entries: int = limit(50_000, 1, 1_000_000_000)
+    """The same limit as a number of entries. Replaying an entry has a fixed cost, however small it is."""
+
+    keep_bytes: int = limit(8 * MIB, 0, 64 * GIB)
+    """Size of the applied log that compaction keeps, so that a node that was away for a moment needs no
+    snapshot.
+    """
+
+    keep_entries: int = limit(10_000, 0, 1_000_000_000)
+    """The same limit as a number of entries. The limit that keeps fewer entries counts."""
+
+    keep_bytes_max: int = limit(GIB, KIB, 1024 * GIB)
+    """Maximum size of the log that is kept for connected followers that are behind, or that receive a
+    snapshot. Above it, the log is compacted, and these followers need a new snapshot. The value must exceed
+    what is written while a snapshot is sent, or such a follower never catches up.
+    """
+
+    def __post_init__(self) -> None:
+        check_ranges("raft", self)
+        if self.read_mode not in READ_MODES:
+            raise ConfigError(
+                f"raft.read_mode is {self.read_mode!r}; it must be {' or '.join(map(repr, READ_MODES))}"
+            )
+        for key, value in (
+            ("heartbeat_ms", self.heartbeat_ms),
+            ("election_timeout_ms", self.election_timeout_ms),
+        ):
+            if value % TICK_MS:
+                raise ConfigError(f"raft.{key} is {value}; it must be a multiple of {TICK_MS}")
+        least = _ELECTION_PER_HEARTBEAT_MIN * self.heartbeat_ms
+        if self.election_timeout_ms < least:
+            raise ConfigError(
+                f"raft.election_timeout_ms is {self.election_timeout_ms}; it must be at least "
+                f"{_ELECTION_PER_HEARTBEAT_MIN} times raft.heartbeat_ms, which is {least}. Otherwise a "
+                f"few lost heartbeats cause an election"
+            )
+
+    @property
+    def heartbeat_ticks(self) -> int:
+        """`heartbeat_ms` in ticks of the core."""
+        return self.heartbeat_ms // TICK_MS
+
+    @property
+    def election_ticks(self) -> int:
+        """`election_timeout_ms` in ticks of the core."""
+        return self.election_timeout_ms // TICK_MS
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class StorageConfig:
-    """[storage]: memory for the data. There is no setting for durability: acknowledged writes are always on
-    disk."""
+    """[storage]: memory for the data. Acknowledged writes are always durable."""
 
     state_write_buffer_bytes: int = limit(128 * MIB, MIB, 4 * GIB)
     """Memory for changes to the data before they are written to a file. A higher value gives fewer and larger
     files, and a longer start after a crash. The default has room for about 150,000 small keys that change."""
 
     row_cache_bytes: int = limit(32 * MIB, 64 * KIB, 1024 * GIB)
-    """Memory for keys and elements that were read lately. The default has room for 100,000 keys of 100 bytes.
-    Raise it if `row_cache_evicted_bytes` of INFO grows quickly and the machine has free memory."""
+    """Memory for the cache of recently read keys and elements. The default has room for 100,000 keys of 100
+    bytes. Raise it if `row_cache_evicted_bytes` of INFO grows quickly and the host has free memory.
+    """
 
     block_cache_bytes: int = limit(36 * MIB, MIB, 1024 * GIB)
-    """Memory for data that was read from disk. Raise it if the machine has free memory. Indexes and filters
-    take about 2.5 bytes of memory for each key on disk in addition."""
+    """Memory for RocksDB's block cache. Raise it if the host has free memory. Indexes and filters take about
+    2.5 bytes of memory for each key on disk in addition.
+    """
 
     free_bytes_min: int = limit(128 * MIB, 0, 1024 * GIB)
-    """If less is free on the disk of a node, all nodes refuse commands that add data, with the error OOM.
-    Reading and deleting go on. 0: never."""
+    """If a node has less free disk space, all nodes refuse commands that add data, with the error OOM. Reads
+    and deletions still work. 0: never.
+    """
 
     free_bytes_warn: int = limit(GIB, 0, 1024 * GIB)
-    """If less is free on the disk, the node logs a warning."""
+    """If the node has less free disk space, it logs a warning."""
 
     compare_interval_s: int = limit(60 * 60, 0, 365 * 24 * 60 * 60)
-    """Seconds between two comparisons of all data on all nodes. A node whose data differs from that of the
-    majority stops serving clients until it has copied the data of the leader. For a comparison, each node
-    reads all its data, and uses at most a twentieth of one processor. The leader's setting counts. 0:
-    never."""
+    """Seconds between two consistency checks, which compare all data on all nodes. A node whose data differs
+    from that of the majority stops serving clients until it has copied the data of the leader. For a check,
+    each node reads all its data, and uses at most a twentieth of one processor. The leader's setting counts.
+    0: never.
+    """
 
     def __post_init__(self) -> None:
         check_ranges("storage", self)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupConfig:
+    """[backup]: scheduled backups.
+
+    Each node that has a directory here makes its own, so the loss of one host is not the loss of all backups.
+    `respraft restore` makes a new cluster from one of them.
+    """
+
+    directory: str = ""
+    """Where this node writes its backups. Use another disk than that of the data. Empty: it makes none."""
+
+    interval_s: int = limit(24 * 60 * 60, 1, 365 * 24 * 60 * 60)
+    """Seconds from one backup to the next. A restart does not change when the next one is due."""
+
+    keep: int = limit(7, 1, 100_000)
+    """How many backups of this node stay in the directory. The oldest ones are deleted after a new one is
+    complete."""
+
+    def __post_init__(self) -> None:
+        check_ranges("backup", self)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -596,9 +605,9 @@ class Config:
     storage: StorageConfig = field(default_factory=StorageConfig)
     backup: BackupConfig = field(default_factory=BackupConfig)
     file: Path | None = field(default=None, compare=False)
-    """Where it was read from."""
+    """The file that it was read from."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
-    """About keys in the file that only an earlier release uses."""
+    """Warnings about keys in the file that only an earlier release uses."""
 
     def __post_init__(self) -> None:
         listeners = {"client.listen": self.client.listen, "peer.listen": self.peer.listen}

@@ -21,7 +21,8 @@ class SecretFile:
     """A file with a secret that may change while the node runs."""
 
     def __init__(self, key: str, path: str, lines_max: int) -> None:
-        """Note the present time of the file. For the arguments see `read_secret`. "": there is no file."""
+        """Note the modification time of the file. For the arguments see `read_secret`. "": there is no
+        file."""
         self._key = key
         self._path = Path(path) if path else None
         self._lines_max = lines_max
@@ -85,7 +86,7 @@ def read_secret(key: str, path: Path, lines_max: int = 1) -> str:
 
 
 def others_can_read(path: Path) -> bool:
-    """Return whether every user of this machine can read a file. Secrets of a container do not count."""
+    """Return whether every user of this host can read a file. Secrets of a container do not count."""
     file = path.resolve()
     if file.is_relative_to(_CONTAINER_SECRETS):
         return False

@@ -70,7 +70,7 @@ def parse_address(text: str) -> tuple[str, int]:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether `host` is an address of this machine that other machines cannot reach.
+    """Return whether `host` is an address of this host that other hosts cannot reach.
 
     Names are not resolved. Only the name localhost counts as loopback. An IPv6 socket shows an IPv4 client
     as ::ffff:127.0.0.1, which counts as well.
@@ -83,7 +83,7 @@ def is_loopback(host: str) -> bool:
 
 
 def is_exposed(listen: str) -> bool:
-    """Return whether other machines can reach a port that listens on this address."""
+    """Return whether other hosts can reach a port that listens on this address."""
     return listen != NO_ADDRESS and not is_loopback(parse_address(listen)[0])
 
 

@@ -1,4 +1,4 @@
-"""Access rules: what a user may do, in the words of ACL SETUSER.
+"""ACL rules: the permissions of a user, in the syntax of ACL SETUSER.
 
 A user has a password, and one or more *selectors*. A selector names commands, keys and channels. A command is
 allowed if one selector allows it with all of its keys and channels.
@@ -7,7 +7,7 @@ A user is stored as text: the rules in their normal form, as ACL LIST shows them
 commands. They are then a part of the categories, and of `+@all`.
 
 `stored_form` refuses rules that would not be read back as they are. Old data may have such rules.
-`load_user` keeps the passwords of such a user, and those of its rights that are certain.
+`load_user` keeps the passwords of such a user, and those of its permissions that are certain.
 """
 
 import hmac
@@ -127,7 +127,7 @@ class Selector:
         self._patterns: list[_Pattern] = []
         self._channels: dict[bytes, PatternMatcher] = {}
         self._commands = [f"-{_ALL}"]  # In the order in which they apply.
-        self._allowed: dict[bytes, bool] = {}  # What has been found out about commands.
+        self._allowed: dict[bytes, bool] = {}  # Cached decisions, by command.
 
     @property
     def all_commands(self) -> bool:
@@ -136,23 +136,23 @@ class Selector:
 
     def change(self, rule: bytes) -> None:
         """Apply a rule. Raise ValueError with the reason if that is not possible."""
-        word, sign = rule.lower(), rule[:1]
-        if word in (b"allkeys", b"~*"):
+        token, sign = rule.lower(), rule[:1]
+        if token in (b"allkeys", b"~*"):
             self.all_keys, self._patterns = True, []
-        elif word == b"resetkeys":
+        elif token == b"resetkeys":
             self.all_keys, self._patterns = False, []
-        elif word in (b"allchannels", b"&*"):
+        elif token in (b"allchannels", b"&*"):
             self.all_channels, self._channels = True, {}
-        elif word == b"resetchannels":
+        elif token == b"resetchannels":
             self.all_channels, self._channels = False, {}
-        elif word in (b"allcommands", b"nocommands"):
-            self._change_commands(f"{'+' if word == b'allcommands' else '-'}{_ALL}")
+        elif token in (b"allcommands", b"nocommands"):
+            self._change_commands(f"{'+' if token == b'allcommands' else '-'}{_ALL}")
         elif sign in (b"~", b"%"):
             self._add_pattern(rule)
         elif sign == b"&":
             self._add_channel(rule[1:])
         elif sign in (b"+", b"-"):
-            self._change_commands(word.decode("latin-1"))
+            self._change_commands(token.decode("latin-1"))
         else:
             raise ValueError(_WRONG_FORM)
 
@@ -296,7 +296,7 @@ class User:
         """Begin with a user that may do nothing.
 
         Args:
-            name: Of the user.
+            name: The name of the user.
             compat: The switches of the cluster, by which all nodes store and allow the same.
         """
         self.name: Final = name
@@ -337,14 +337,14 @@ class User:
         return self.unreadable and not self.compat.acl_normal_form
 
     def has_password(self, password: bytes) -> bool:
-        """Tell whether a password is right. The time does not tell how much of it is."""
+        """Tell whether a password is right. The comparison takes constant time."""
         given = hash_of(password)
         found = [hmac.compare_digest(given, each) for each in self.passwords]
         return self.enabled and (self.without_password or any(found))
 
     def denial(self, definition: Definition, args: Args) -> Denial | None:
         """Return why the user may not run a command, or None."""
-        if not definition.name:  # Wrong words, so it returns an error and does nothing else.
+        if not definition.name:  # An unknown command or a wrong arity: it only returns an error.
             return None
         denials: list[Denial] = []
         for selector in self.selectors:
@@ -378,8 +378,8 @@ class User:
     def rules(self) -> list[bytes]:
         """Return the rules in their normal form. Each further selector is one rule."""
         first, *others = [selector.rules() for selector in self.selectors]
-        words = [*self.flags(), *(f"#{password}" for password in self.passwords)]
-        return [*map(str.encode, words), *first, *(b"(%b)" % b" ".join(other) for other in others)]
+        tokens = [*self.flags(), *(f"#{password}" for password in self.passwords)]
+        return [*map(str.encode, tokens), *first, *(b"(%b)" % b" ".join(other) for other in others)]
 
     def text(self) -> bytes:
         """Return the rules as ACL LIST shows them."""
@@ -478,10 +478,10 @@ def _spellings(definition: Definition) -> tuple[str, ...]:
     """Return the names that rules may have for a command: `raft|node` and `raft.node` are one command."""
     name = definition.full_name
     if name.startswith((f"{_RAFT}|", f"{_RAFT}.")):
-        word = name[len(_RAFT) + 1 :]
-        subcommand = f"{_RAFT}|{word}".upper().encode()
+        token = name[len(_RAFT) + 1 :]
+        subcommand = f"{_RAFT}|{token}".upper().encode()
         if any(each.name == subcommand for each in defined()):
-            return f"{_RAFT}|{word}", f"{_RAFT}.{word}"
+            return f"{_RAFT}|{token}", f"{_RAFT}.{token}"
     return (name,)
 
 
@@ -495,35 +495,37 @@ def _parsed(name: bytes, text: bytes, compat: Compat) -> User:
 def _salvaged(name: bytes, text: bytes, compat: Compat) -> User:
     """Return a user with the part of unreadable rules that is certain.
 
-    Flags, passwords, keys and channels come first, and contain no spaces. But any word behind `+select|0` may
+    Flags, passwords, keys and channels come first, and contain no spaces. But any token after `+select|0` may
     be the rest of this argument, and a selector may seem to end too early. So from the first such rule on,
-    only words that forbid something count. `-@all` is no such word: it can only be the first command rule.
+    only tokens that forbid something count. `-@all` is no such token: it can only be the first command rule.
     """
-    words = text.split(b" ")
-    certain = list(takewhile(_is_certain, words))
-    rest = words[len(certain) :]
+    tokens = text.split(b" ")
+    certain = list(takewhile(_is_certain, tokens))
+    rest = tokens[len(certain) :]
     in_selector = bool(rest) and rest[0][:1] == b"("
-    denials = [] if in_selector else [word for word in rest if word[:1] == b"-" and _NAMED.fullmatch(word)]
+    denials = (
+        [] if in_selector else [token for token in rest if token[:1] == b"-" and _NAMED.fullmatch(token)]
+    )
     user = User(name, compat=compat)
-    for word in (*certain, *denials):
+    for token in (*certain, *denials):
         with suppress(ValueError, ReplyError):
-            _change(user, word)
-    user.unreadable, user.doubtful = True, _commands_in(words, compat)
+            _change(user, token)
+    user.unreadable, user.doubtful = True, _commands_in(tokens, compat)
     return user
 
 
-def _is_certain(word: bytes) -> bool:
-    has_argument = word[:1] == b"+" and b"|" in word and word[1:].decode("latin-1") not in published()
-    return word[:1] != b"(" and not has_argument
+def _is_certain(token: bytes) -> bool:
+    has_argument = token[:1] == b"+" and b"|" in token and token[1:].decode("latin-1") not in published()
+    return token[:1] != b"(" and not has_argument
 
 
-def _commands_in(words: list[bytes], compat: Compat) -> list[Selector]:
-    """Return selectors with the commands that unreadable rules allow if each word is taken for a rule."""
+def _commands_in(tokens: list[bytes], compat: Compat) -> list[Selector]:
+    """Return selectors with the commands that unreadable rules allow if each token is taken for a rule."""
     selectors: list[Selector] = []
     begins = True
-    for word in words:
-        begins = begins or word[:1] == b"("
-        rule = word.rstrip(b")")
+    for token in tokens:
+        begins = begins or token[:1] == b"("
+        rule = token.rstrip(b")")
         if begins and rule in (b"+@all", b"-@all"):
             selectors.append(Selector(compat))
             selectors[-1].change(rule)
@@ -535,15 +537,15 @@ def _commands_in(words: list[bytes], compat: Compat) -> list[Selector]:
 
 def _change(user: User, rule: bytes) -> None:
     """Apply a rule to a user that nobody else has. Raise ValueError if that is not possible."""
-    word, sign, rest = rule.lower(), rule[:1], rule[1:]
+    token, sign, rest = rule.lower(), rule[:1], rule[1:]
     if not rule:
         return
-    if word in (b"on", b"off"):
-        user.enabled = word == b"on"
-    elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
-        user.payloads = word.decode()
-    elif word in (b"nopass", b"resetpass"):
-        user.without_password, user.passwords = word == b"nopass", []
+    if token in (b"on", b"off"):
+        user.enabled = token == b"on"
+    elif token in (b"sanitize-payload", b"skip-sanitize-payload"):
+        user.payloads = token.decode()
+    elif token in (b"nopass", b"resetpass"):
+        user.without_password, user.passwords = token == b"nopass", []
     elif sign in (b">", b"#"):
         password = hash_of(rest) if sign == b">" else _hash(rest)
         user.without_password = False
@@ -559,9 +561,9 @@ def _change(user: User, rule: bytes) -> None:
         for part in rule[1:-1].split():
             selector.change(part)
         user.selectors.append(selector)
-    elif word == b"clearselectors":
+    elif token == b"clearselectors":
         del user.selectors[1:]
-    elif word == b"reset":
+    elif token == b"reset":
         user.reset()
     else:
         user.selectors[0].change(rule)
@@ -606,7 +608,7 @@ def _check_names(rule: bytes, compat: Compat) -> None:
 
 
 def _joined(rules: Iterable[bytes]) -> Iterator[bytes]:
-    """Join the words of a selector that came as several arguments."""
+    """Join the parts of a selector that came as several arguments."""
     begun: list[bytes] = []
     for rule in rules:
         if not begun and (rule[:1] != b"(" or rule[-1:] == b")"):
@@ -630,9 +632,9 @@ def _denial_of_patterns(selector: Selector, definition: Definition, args: Args) 
     if definition.name not in (b"SORT", b"SORT_RO") or selector.reads_all_keys():
         return None
     for option, pattern in pairwise(args[2:]):
-        word = option.upper()
-        if word == b"GET" or (word == b"BY" and b"*" in pattern):
-            return Denial(KEY, pattern, word.decode())
+        token = option.upper()
+        if token == b"GET" or (token == b"BY" and b"*" in pattern):
+            return Denial(KEY, pattern, token.decode())
     return None
 
 

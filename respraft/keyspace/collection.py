@@ -1,4 +1,4 @@
-"""What hashes, lists, sets and sorted sets have in common: each is an object made of what a record holds."""
+"""The protocol of collections: a hash, list, set, sorted set or stream that is opened from its record."""
 
 from typing import ClassVar, Protocol
 
@@ -13,7 +13,7 @@ class Value(Protocol):
     collection: int
     """Number of its rows; 0 while the record holds everything."""
     record: bytes | None
-    """The key's record as it is stored, expired or not; None if there is none. For who opened the value."""
+    """The key's record as it is stored, expired or not; None if there is none. Set and used by the caller."""
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
         """Open a collection; 0 and b"" for a new one."""
@@ -26,10 +26,10 @@ class Value(Protocol):
 
     @property
     def extent(self) -> tuple[int, int]:
-        """Return the number of elements and their bytes, about. Streams do not know their bytes: 0."""
+        """Return the element count and the approximate bytes. Streams do not know their bytes: 0."""
         ...
 
     @property
     def empty(self) -> bool:
-        """Whether it has no element, so that its key must go."""
+        """Whether it has no element, so that its key must be deleted."""
         ...

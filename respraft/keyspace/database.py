@@ -1,4 +1,4 @@
-"""One database of the keyspace: records with their deadlines and counts, and the rows of large values.
+"""One database of the keyspace: records with their expire times and counts, and the rows of large values.
 
 `put` and `set_strings` are the only ways to change a record. Both keep the counts and the expiry index
 exact, and delete the rows of a large value that is replaced.
@@ -6,7 +6,7 @@ exact, and delete the rows of a large value that is replaced.
 A database owns its maps. It has at most one open map for a prefix, and the map of a collection leaves memory
 through `_close_collection` alone: when it is evicted, deleted or cleared, and when its creation is undone.
 
-Keys are user keys here; the store's form of them is the business of `record.py`.
+Keys are those of clients here; `record.py` builds the store keys.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -166,11 +166,11 @@ class Database:
         """Open a database.
 
         Args:
-            store: Where everything lies.
-            number: Of the database, in store keys.
+            store: Holds the rows.
+            number: The database's number in store keys.
             tally: Counts the memory of the whole keyspace.
             journal: Gets each change that may have to be undone.
-            next_number: Returns a number for the rows of a large value. No number comes twice.
+            next_number: Returns a number for the rows of a large value. Numbers are never reused.
             settings: For the values. All databases have the same.
             budget: Gets the charges for rows.
             removals: Gets the keys that `put` deletes. All databases have the same.
@@ -201,12 +201,13 @@ class Database:
         """Called with key, old record and new record when `put` changes a record."""
         self._stored_counts = decode_counts(store.get(count_key(number)))
         self.count, self.expiring = self._stored_counts
-        """Number of records, expired ones included, and how many of them have a deadline."""
+        """Number of records, expired ones included, and how many of them have a TTL."""
         self.first_entry = b""
-        """The expiry index has no key before this one. Iterations begin here: the store needs 50 us for each
-        100,000 rows that were deleted in front of the first one."""
+        """The expiry index has no key before this one. Iterations begin here, because the store is slow to
+        skip deleted rows.
+        """
         self.first_expiry = NEVER
-        """No deadline is earlier."""
+        """A lower bound of all expire times."""
         self._begin_index_at(next(self.expiries.keys(), None))
 
     # Records.
@@ -259,13 +260,12 @@ class Database:
     ) -> None:
         """Set many strings, with the same result as `put` for each of them. This cannot be undone.
 
-        It works by columns, in passes that each are one loop in C: half of what a loop over the commands
-        costs.
+        It works by columns, in passes that are each one loop in C.
 
         Args:
             keys: One for each command.
             values: The new values.
-            deadlines: One for each command, later than now, or NO_EXPIRE_TIME. None: no string has one.
+            expiries: One for each command, later than now, or NO_EXPIRE_TIME. None: no string has one.
             revisions: One for each command.
         """
         self._tally.check_writable()
@@ -295,10 +295,10 @@ class Database:
         """Yield the keys of all records from a place on, each with its place in front."""
         return self.records.keys(place_start(place))
 
-    # Deadlines.
+    # Expiry.
 
     def has_due(self, time_ms: int) -> bool:
-        """Tell whether a deadline is at or before a time. `first_expiry` alone differs between nodes."""
+        """Tell whether an expire time is at or before a time. `first_expiry` alone differs between nodes."""
         if time_ms < self.first_expiry:
             return False
         return (
@@ -307,7 +307,7 @@ class Database:
         )
 
     def ends_to(self, time_ms: int) -> Iterator[tuple[int, bytes]]:
-        """Yield when keys vanish that do so up to a time, and the keys."""
+        """Yield the keys that expire up to a time, each with the time at which it does."""
         for entry, reference in self.expiries.items(self.first_entry, index_key(time_ms + 1, b"")):
             end = index_expiry(entry)
             if reference == PARTS:
@@ -316,7 +316,7 @@ class Database:
                 yield end, without_place(index_placed(entry))
 
     def expire(self, time_ms: int, keys_max: int) -> tuple[list[bytes], list[bytes]]:
-        """Delete records whose deadline is at or before `time_ms`, after a look at up to `keys_max` keys.
+        """Delete records whose expire time is at or before `time_ms`, after a look at up to `keys_max` keys.
 
         The index has everything that is needed, so no record is read. This cannot be undone.
 
@@ -421,7 +421,7 @@ class Database:
         return [self.records, self.expiries, self.values, *self.collections.values()]
 
     def close_maps(self) -> None:
-        """Close all maps, as others come in their place."""
+        """Close all maps, because new ones replace them."""
         for rows in (self.records, self.expiries, self.values):
             rows.close()
         for prefix in list(self.collections):

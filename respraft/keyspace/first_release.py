@@ -4,7 +4,7 @@ That release has only strings. Three kinds of its rows differ:
 
     r | database | place | key      a *head*: a record with HAS_REFERENCE, but with no reference and no value
     v | database | place | key      the value of a head. A record of more than 4 KiB is stored like this
-    x | database | deadline | key   the expiry index, without the place
+    x | database | expire time | key   the expiry index, without the place
 
 Releases 0.1.0 and 0.2.0 use such a state without converting it. They take a head for an empty string, leave
 the old rows of `v` and `x` behind, and miscount the keys. So the conversion trusts only the records: it gives
@@ -72,7 +72,7 @@ _HASHED: Final = 1 << 63
 """Set in each number that is a hash. The counter never gets there."""
 
 _Change: TypeAlias = dict[bytes, bytes | None]
-"""Rows that change together. None deletes one."""
+"""Rows that change in one write. None deletes one."""
 
 _log: Final = logging.getLogger("respraft.keyspace")
 
@@ -170,7 +170,7 @@ def _changes(store: StateStore) -> Iterator[_Change]:
 
 
 def _wrong_index_entries(store: StateStore, database: int) -> Iterator[_Change]:
-    """Yield the deletion of each entry of the expiry index that no record calls for."""
+    """Yield the deletion of each entry of the expiry index that no record needs."""
     index, records = prefix_of(EXPIRY, database), prefix_of(RECORDS, database)
     rows = store.iterate(index, end_of(index))
     while entries := [key[len(index) :] for key, _ in islice(rows, ENTRIES_AT_ONCE)]:

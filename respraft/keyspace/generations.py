@@ -1,10 +1,10 @@
-"""Rows that are forgotten when there are many later ones.
+"""A bounded map that evicts its oldest rows, a generation at a time.
 
     record with an empty key    number of the present generation, and its size
     collection, a generation    the rows
 
 When a generation is full, the previous generation is deleted, and a new one begins. This is one step, however
-many rows are deleted. So all rows of the last full generation are there.
+many rows are deleted. The rows of the last full generation are always kept.
 """
 
 import struct
@@ -21,7 +21,7 @@ _two_numbers: Final = struct.Struct(">QQ")
 
 class Generations:
     def __init__(self, data: Database, bytes_max: int) -> None:
-        """Take the database in which the rows lie.
+        """Open the generations in a database.
 
         Args:
             data: Nothing else may use collections there, nor a record with an empty key.
@@ -45,8 +45,8 @@ class Generations:
 
         Args:
             key: At least one byte.
-            value: Of the row.
-            revision: Of the command.
+            value: The value of the row.
+            revision: The revision of the command.
         """
         generation, size = self._present()
         if size >= self._bytes_max:

@@ -1,10 +1,10 @@
-"""Deadlines of the fields of a large hash.
+"""The expire times of the fields of a large hash.
 
-They lie in the second map of the hash's collection:
+They are stored in the second map of the hash's collection:
 
-    orders    "d" | place | field -> deadline (8)
-              "s" ...                                   sparse counts over the following rows (`ranks.py`)
-              "x" | deadline (8) | place | field        the fields in the order of their deadlines
+    orders    "d" | place | field -> expire time (8)
+              "s" ...                                   the rank index of the next rows (`ranks.py`)
+              "x" | expire time (8) | place | field     the fields in the order in which they expire
 
 Fields are passed with their place in front.
 """
@@ -32,7 +32,7 @@ class FieldExpiry:
     __slots__ = ("_ranks", "_rows", "count", "first", "last")
 
     def __init__(self, rows: Rows, head: bytes = b"") -> None:
-        """Open the deadlines.
+        """Open the expire times.
 
         Args:
             rows: The map that has them.
@@ -41,23 +41,23 @@ class FieldExpiry:
         self._rows = rows
         self._ranks = Ranks(rows, rows, _RANKS)
         self.count = 0
-        """Number of fields with a deadline."""
+        """Number of fields with a TTL."""
         self.first = self.last = NEVER
-        """The earliest and the latest deadline."""
+        """The earliest and the latest expire time."""
         if head:
             self.count, self.first, self.last = _head.unpack(head)
 
     def head(self) -> bytes:
-        """Return what the record must keep about the deadlines."""
+        """Return what the record must keep about the expire times."""
         return _head.pack(self.count, self.first, self.last)
 
     def get(self, field: bytes) -> int:
-        """Return the deadline of a field, or NO_EXPIRE_TIME."""
+        """Return the expire time of a field, or NO_EXPIRE_TIME."""
         expire_at = self._rows.get(_BY_FIELD + field) if self.count else None
         return NO_EXPIRE_TIME if expire_at is None else int.from_bytes(expire_at, "big")
 
     def set(self, field: bytes, expire_at: int) -> None:
-        """Give a field a deadline, or take it away with NO_EXPIRE_TIME."""
+        """Set the expire time of a field; NO_EXPIRE_TIME removes it."""
         old = self.get(field)
         if old == expire_at:
             return
@@ -70,7 +70,7 @@ class FieldExpiry:
             self._remove(old, _BY_TIME + _long(old) + field)
 
     def due(self, time_ms: int) -> int:
-        """Return how many fields have a deadline at or before a time."""
+        """Return how many fields expire at or before a time."""
         if self.first > time_ms:
             return 0
         if self.last <= time_ms:
@@ -78,7 +78,7 @@ class FieldExpiry:
         return self._ranks.rank(_BY_TIME + _long(time_ms + 1))
 
     def due_fields(self, time_ms: int, most: int) -> list[bytes]:
-        """Return fields with a deadline at or before a time, the earliest deadline first."""
+        """Return fields that expire at or before a time, the earliest first."""
         if self.first > time_ms:
             return []
         keys = self._rows.keys(_BY_TIME + _long(self.first), _BY_TIME + _long(time_ms + 1))

@@ -1,16 +1,16 @@
-"""Hashes: fields with values. Each field may have a deadline.
+"""Hashes: fields with values. Each field may have a TTL.
 
-A small hash is packed into the record of its key (`packed_pairs.py`). The fields of a large one have rows
-(`member_rows.py`), and their deadlines too (`hash_expiry.py`).
+A small hash is packed into the record of its key (`packed_pairs.py`). A large one has rows for its fields
+(`member_rows.py`) and for their expire times (`hash_expiry.py`).
 
-    record    flags (1) [| times (16)] | packed fields. If there are times, each value begins with its
-    deadline (8). record    flags (1) [| times (16)] | head of the elements [| head of the deadlines]
+    packed    flags (1) [| times (16)] | fields. With times, each value begins with its expire time (8).
+    large     flags (1) [| times (16)] | head of the fields [| head of the expire times]
 
-The record has the parts in brackets if some field has a deadline. The times are the first deadline, and the
+The record has the parts in brackets if some field has a TTL. The times are the first expire time, and the
 *end*: when the last field expires, and the key with it. `record.py` reads them, because the keyspace removes
 expired fields.
 
-Nobody sees an expired field: `hide` says what time it is.
+An expired field is invisible even before it is removed: `hide` sets the current time.
 """
 
 import struct
@@ -42,10 +42,10 @@ PACKED_BYTES_MAX: Final = 4 << 10
 """A hash that would take more bytes than this in its record has rows."""
 
 PACKED_AGAIN_MAX: Final = 32
-"""A hash that has shrunk to so many fields moves back into its record, if they are small."""
+"""A hash that has shrunk to this many fields moves back into its record, if they are small."""
 
 _HASHTABLE: Final = 1
-"""Flag: Redis would not keep the hash as a listpack. It stays."""
+"""Flag: Redis would not keep the hash as a listpack. It is never cleared."""
 
 _EXPIRY_BYTES: Final = 8
 _TIMES_END: Final = 17
@@ -74,7 +74,7 @@ class Hash:
         """Open a hash.
 
         Args:
-            database: The key's.
+            database: The database of the key.
             collection: The number of its rows, or 0.
             value: What the record has; b"" for a new one.
         """
@@ -123,7 +123,7 @@ class Hash:
 
     @property
     def empty(self) -> bool:
-        """Whether it has no fields, so that its key must go."""
+        """Whether it has no fields, so that its key must be deleted."""
         return len(self) == 0
 
     @property
@@ -168,7 +168,7 @@ class Hash:
         return value
 
     def put(self, field: bytes, value: bytes, *, keep_ttl: bool = False) -> bool:
-        """Add a field or change its value; return whether it is new. Its deadline goes, unless it is kept."""
+        """Add a field or change its value; return whether it is new. Clear its TTL unless `keep_ttl`."""
         if self.collection:
             new = self._put_row(field, value, keep_ttl=keep_ttl)
         else:
@@ -176,16 +176,15 @@ class Hash:
         self._choose_encoding(max(len(field), len(value)))
         return new
 
-    def put_all(self, words: list[bytes]) -> int:
-        """Put the first word as a field with the second one as its value, and so on; return how many are
-        new."""
+    def put_all(self, flat: list[bytes]) -> int:
+        """Put alternating fields and values; return how many fields are new."""
         new = 0
-        for at in range(0, len(words), 2):
-            if self.collection and self.first_expiry == NEVER and at + 2 < len(words):
-                new += self._elements.put_many(dict(zip(words[at::2], words[at + 1 :: 2], strict=True)))
-                self._choose_encoding(max(map(len, words[at:])))
+        for at in range(0, len(flat), 2):
+            if self.collection and self.first_expiry == NEVER and at + 2 < len(flat):
+                new += self._elements.put_many(dict(zip(flat[at::2], flat[at + 1 :: 2], strict=True)))
+                self._choose_encoding(max(map(len, flat[at:])))
                 break
-            new += self.put(words[at], words[at + 1])
+            new += self.put(flat[at], flat[at + 1])
         return new
 
     def remove(self, field: bytes) -> bool:
@@ -214,17 +213,17 @@ class Hash:
         """Return the fields with their values. The hash must not change meanwhile."""
         if self.collection:
             return self._shown(self._elements.items())
-        words = self.words()
-        return zip(words[::2], words[1::2], strict=True)
+        flat = self.flat()
+        return zip(flat[::2], flat[1::2], strict=True)
 
-    def words(self) -> list[bytes]:
+    def flat(self) -> list[bytes]:
         """Return the first field, its value, the second field, its value, and so on."""
         if self.collection:
-            return [word for item in self.items() for word in item]
-        words = packed_pairs.words(self._packed)
+            return [part for item in self.items() for part in item]
+        flat = packed_pairs.flat(self._packed)
         if self.first_expiry != NEVER:
-            words[1::2] = [value[_EXPIRY_BYTES:] for value in words[1::2]]
-        return words
+            flat[1::2] = [value[_EXPIRY_BYTES:] for value in flat[1::2]]
+        return flat
 
     @property
     def places(self) -> int:
@@ -239,8 +238,8 @@ class Hash:
         """
         if self.collection:
             return list(self._shown(self._elements.items_at(positions)))
-        words = self.words()
-        return [(words[2 * position], words[2 * position + 1]) for position in positions]
+        flat = self.flat()
+        return [(flat[2 * position], flat[2 * position + 1]) for position in positions]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
         """Return the next cursor, and about `count` fields from `cursor` on, as `Context.scan` does for keys.
@@ -252,10 +251,10 @@ class Hash:
         cursor, found = self._elements.scan(cursor, count)
         return cursor, list(self._shown(found))
 
-    # Deadlines of fields.
+    # Field expiry.
 
     def expire_at(self, field: bytes) -> int:
-        """Return the deadline of a field that is there, or NO_EXPIRE_TIME."""
+        """Return the expire time of an existing field, or NO_EXPIRE_TIME."""
         if self.first_expiry == NEVER:
             return NO_EXPIRE_TIME
         if self.collection:
@@ -264,14 +263,14 @@ class Hash:
         return int.from_bytes(packed_pairs.value_at(self._packed, at)[:_EXPIRY_BYTES], "big")
 
     def set_expiry(self, field: bytes, expire_at: int) -> None:
-        """Give a field that is there a deadline; NO_EXPIRE_TIME takes it away."""
+        """Set the expire time of an existing field; NO_EXPIRE_TIME removes it."""
         if self.collection:
             self._set_row_expiry(placed(field), expire_at)
             return
         before = self.expire_at(field)
         if before == expire_at:
             return
-        if expire_at and self.first_expiry != NEVER:  # Each value has room for a deadline.
+        if expire_at and self.first_expiry != NEVER:  # Each value has room for an expire time.
             at = packed_pairs.find(self._packed, field)
             self._packed = packed_pairs.replace_start(self._packed, at, _long(expire_at))
             if expire_at < self.first_expiry:
@@ -287,7 +286,7 @@ class Hash:
         self._fill(dict(self.items()), expiries)
 
     def hide(self, now_ms: int) -> None:
-        """Hide all fields whose deadline is at or before a time."""
+        """Hide all fields that expire at or before a time."""
         self._now_ms = now_ms
         if self.first_expiry <= now_ms and not self.collection:
             expiries = self._packed_expiries()
@@ -296,7 +295,7 @@ class Hash:
             self.lost_fields = True
 
     def remove_expired(self, now_ms: int, most: int) -> int:
-        """Delete fields whose deadline is at or before a time, about `most` of them; return how many."""
+        """Delete fields that expire at or before a time, about `most` of them; return how many."""
         before = self.places
         self.hide(now_ms)
         if self.collection:
@@ -307,7 +306,7 @@ class Hash:
         return before - self.places
 
     def _choose_encoding(self, longest: int) -> None:
-        """Look whether Redis would keep the hash as a listpack. `longest` is the longest word that is new."""
+        """Update the encoding that Redis would use. `longest` is the length of the longest new string."""
         settings = self._database.settings
         if longest > settings.hash_max_listpack_value or self.places > settings.hash_max_listpack_entries:
             self._flags = _HASHTABLE
@@ -332,13 +331,13 @@ class Hash:
         return at == ABSENT
 
     def _packed_expiries(self) -> dict[bytes, int]:
-        """Return the fields that have a deadline."""
+        """Return the fields that have a TTL."""
         if self.first_expiry == NEVER:
             return {}
-        words = packed_pairs.words(self._packed)
+        flat = packed_pairs.flat(self._packed)
         expiries = {
             field: int.from_bytes(value[:_EXPIRY_BYTES], "big")
-            for field, value in zip(words[::2], words[1::2], strict=True)
+            for field, value in zip(flat[::2], flat[1::2], strict=True)
         }
         return {field: expire_at for field, expire_at in expiries.items() if expire_at}
 
@@ -400,13 +399,13 @@ class Hash:
 
 
 def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision: int, most: int) -> int:
-    """Delete fields whose deadline is at or before a time. Without its last field, the key is deleted, too.
+    """Delete fields that expire at or before a time. Without its last field, the key is deleted, too.
 
     Args:
-        database: Has the hash.
-        key: Of the hash.
+        database: The database of the hash.
+        key: The key of the hash.
         time_ms: The log's time.
-        revision: For the record.
+        revision: The new revision of the record.
         most: About how many fields may be deleted.
 
     Returns:

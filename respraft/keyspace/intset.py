@@ -1,4 +1,4 @@
-"""Packed integers: a small set of integers, as the bytes that lie in the record of its key.
+"""Intset: a small set of integers, packed into the record of its key.
 
 Each integer takes 8 bytes, which sort as the numbers do. The integers are in ascending order, as in Redis's
 intset.

@@ -1,11 +1,11 @@
 """The keyspace: all databases in one store, with the changes that wait in memory to be written.
 
-A *run* is what log entries changed since the last `commit`. Changes gather in memory over many runs. From
-time to time all of them go to the store in one atomic write, together with the values that the replica keeps
-beside them. So the store always has the state at the end of a run: the applied index in it says which
-entries the log must bring again after a crash. Half a run would make an INCR count twice.
+A *run* is what log entries changed since the last `commit`. Changes are buffered in memory over many runs.
+From time to time all of them go to the store in one atomic write, together with the values that the replica
+keeps beside them. So the store always has the state at the end of a run: the applied index in it says which
+entries the log must replay after a crash. Half a run would make an INCR count twice.
 
-A thread does the writing. One write follows the other.
+A thread does the writing. Writes are made in order.
 """
 
 from collections import deque
@@ -42,22 +42,23 @@ from respraft.storage.state_batches import Block, Step, let_go
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
-"""Memory for changes: one half while they gather, the other half on their way to the store. A key that
-changes again while they gather is written once. With half of this, clients that write the same 100,000 keys
-again and again cost a third more processor time."""
+"""Memory for changes: half for those that are buffered, half for those being written to the store. A key that
+changes again while it is buffered is written once, so a smaller buffer costs processor time for hot keys.
+"""
 
-GATHERED_WHILE_BUSY: Final = 1.25
-"""While the store is busy, so many times the usual bytes may gather. Then nothing more is applied until it
-is free."""
+BUFFERED_WHILE_BUSY: Final = 1.25
+"""While the store is busy, the buffer may grow to this multiple of its size. Then nothing more is applied
+until the store is free.
+"""
 
 READ_BYTES_MAX: Final = 32 << 20
 """Memory for rows that were read from the store: 100,000 keys of 100 bytes."""
 
-FORGOTTEN_AT_ONCE: Final = 1024
-"""Rows that one map forgets before it is the next map's turn."""
+EVICTED_AT_ONCE: Final = 1024
+"""Rows that one map evicts from the read cache before it is the next map's turn."""
 
 ROWS_AT_ONCE: Final = 256
-"""Rows whose store keys the thread makes at once: 50 us, for which the event loop waits."""
+"""Rows whose store keys the thread builds at once. The event loop waits for the GIL meanwhile."""
 
 DELETED_ONE_BY_ONE_MAX: Final = 1000
 """A deleted collection with more rows than this is deleted as one range. RocksDB deletes a range quickly,
@@ -71,7 +72,7 @@ META_SETTINGS: Final = b"keyspace/settings"
 
 
 class Expired(NamedTuple):
-    """What was deleted in a database because its deadline has passed."""
+    """What was deleted in a database because it expired."""
 
     keys: list[bytes]
     hashes: list[bytes]
@@ -107,9 +108,9 @@ class Keyspace:
         """For the databases of clients. The others charge nothing, as each node reads them at its own
         times."""
         self.evicted_bytes = 0
-        """How much `trim` has forgotten."""
+        """How much `trim` has evicted."""
         self.journal: Journal = []
-        """What the present command has changed. Who runs commands empties it behind each of them."""
+        """What the present command has changed. The executor empties it after each command."""
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
         self.number = int.from_bytes(self.meta(META_NUMBER) or b"", "big")
         """Of the last row of a large value. It is a part of the state."""
@@ -145,8 +146,8 @@ class Keyspace:
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
-        self._due = False  # What has gathered should go to the store as soon as the store is free.
-        self._full = False  # Nothing more may gather before that.
+        self._due = False  # The buffered changes should go to the store as soon as it is free.
+        self._full = False  # The buffer takes nothing more until then.
 
     def allow_writes(self, *, allowed: bool) -> None:
         """Let changes happen, or let them raise ReadOnly before they change anything."""
@@ -157,12 +158,12 @@ class Keyspace:
         self._uncommitted = True
 
     def expire(self, time_ms: int, revision: int, most: int) -> list["Expired"]:
-        """Delete about `most` records and fields of hashes whose deadline is at or before a time.
+        """Delete about `most` records and fields of hashes that expire at or before a time.
 
         Args:
             time_ms: The log's time.
-            revision: For the records of hashes that have lost fields.
-            most: Records and fields.
+            revision: The new revision of the records of hashes that have lost fields.
+            most: The limit for records and fields together.
 
         Returns:
             What was deleted in each database, by the number that clients use.
@@ -199,8 +200,8 @@ class Keyspace:
         self._uncommitted = False
         tally, most = self._tally, self._changed_bytes_max
         if tally.changed_bytes >= most:
-            # Overwritten values count until the changes are weighed. Weighing costs 10 ms, so a keyspace
-            # that is almost full is not weighed again and again.
+            # Overwritten values count until the changes are weighed. Weighing visits every change, so a
+            # keyspace that is almost full is not weighed again and again.
             tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
             self._due = self._due or tally.changed_bytes >= most * 3 // 4
         self._full = self._due and self.is_overfull()
@@ -208,11 +209,11 @@ class Keyspace:
         self.trim()
 
     def is_overfull(self) -> bool:
-        """Tell whether more changes have gathered than may wait for a busy store."""
-        return self._tally.changed_bytes >= GATHERED_WHILE_BUSY * self._changed_bytes_max
+        """Tell whether more changes are buffered than may wait for a busy store."""
+        return self._tally.changed_bytes >= BUFFERED_WHILE_BUSY * self._changed_bytes_max
 
     def takes_more(self) -> bool:
-        """Tell whether more may be changed now. False: enough has gathered, and the store is still busy."""
+        """Tell whether more may be changed now. False: the buffer is full, and the store is still busy."""
         while self._on_way and self._on_way[0].done():
             self._on_way.popleft().result()  # Raises what went wrong.
         if self._due and not self._on_way:
@@ -225,13 +226,12 @@ class Keyspace:
         return self._store.get(META + key) if value is None else value
 
     def next_expiry(self) -> int | None:
-        """Return the earliest deadline. It may be too early, and is never too late."""
+        """Return a lower bound of all expire times."""
         first = min([database.first_expiry for database in self.databases])
         return None if first == NEVER else first
 
     def sizes(self) -> dict[int, tuple[int, int]]:
-        """Return how many keys each database has, and how many of them have a deadline. Empty ones are left
-        out."""
+        """Return the number of keys, and of keys with a TTL, for each database that is not empty."""
         return {
             number: (database.count, database.expiring)
             for number, database in enumerate(self.databases)
@@ -256,13 +256,14 @@ class Keyspace:
 
     @property
     def changed_bytes(self) -> int:
-        """Return about how much memory the changes take that gather."""
+        """Return about how much memory the buffered changes take."""
         return self._tally.changed_bytes
 
     @property
     def written_bytes(self) -> int:
         """Return the bytes of values that were put in the present entry, overwritten and undone ones
-        included. Who runs commands sets it to 0 for each entry."""
+        included. The executor sets it to 0 for each entry.
+        """
         return self._tally.written_bytes
 
     @written_bytes.setter
@@ -270,8 +271,11 @@ class Keyspace:
         self._tally.written_bytes = size
 
     def begin_flush(self) -> Callable[[], None]:
-        """Send all ended runs to the store. The function that is returned waits, on any thread, until a
-        crash cannot take them away."""
+        """Begin to write all ended runs to the store.
+
+        Returns:
+            A function that waits, on any thread, until they are durable.
+        """
         return self._hand_over().result
 
     def begin_scan(self) -> "Future[Iterator[tuple[bytes, bytes]]]":
@@ -288,13 +292,13 @@ class Keyspace:
         return digest.digest()
 
     def trim(self) -> None:
-        """Forget rows that were read from the store until they are within their limit."""
+        """Evict rows from the read cache until it is within its limit."""
         reading = self._tally.reading
         turns, before = len(reading), self._tally.read_bytes
         while self._tally.read_bytes > self._read_bytes_max and turns:
             rows = next(iter(reading))
             del reading[rows]
-            if not rows.forget(FORGOTTEN_AT_ONCE):
+            if not rows.forget(EVICTED_AT_ONCE):
                 reading[rows] = None
             elif rows.idle:
                 self._by_number[rows.prefix[1]].evict(rows)
@@ -305,7 +309,7 @@ class Keyspace:
         self.evicted_bytes += before - self._tally.read_bytes
 
     def unpin(self) -> None:
-        """Let the read cache forget the large rows that commands have got. Call this between commands."""
+        """Let the read cache evict the large rows that commands have read. Call this between commands."""
         self.budget.unpin()
         if self._tally.read_bytes > self._tally.read_bytes_max:
             self.trim()
@@ -316,7 +320,7 @@ class Keyspace:
         return self.number
 
     def _hand_over(self) -> "Future[None]":
-        """Give the store everything that ended runs have changed. Its thread writes it behind earlier
+        """Give the store everything that ended runs have changed. Its thread writes it after earlier
         writes."""
         assert not self._uncommitted, "a run is written whole or not at all"
         self._due = self._full = False

@@ -1,7 +1,7 @@
-"""Chunks: elements of a list, packed one behind the other as length (4) | bytes.
+"""Chunks: elements of a list, packed in sequence as length (4) | bytes.
 
-A chunk does not say how many elements it has; whoever keeps it knows that. These functions work on the bytes,
-because Python objects for all elements take ten times as long as one push or pop.
+A chunk does not say how many elements it has; its owner knows that. These functions work on the bytes,
+because Python objects for all elements cost far more than one push or pop.
 """
 
 import struct
@@ -31,7 +31,7 @@ def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
     has_short = end <= _SHORT_MAX
     while start < end:
         start += LENGTH_BYTES
-        if has_short:  # Most chunks. This takes a third less.
+        if has_short:  # The fast path for most chunks.
             following = start + (chunk[start - 2] << 8 | chunk[start - 1])
         else:
             following = start + _length_before(chunk, start)
@@ -41,7 +41,7 @@ def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
 
 
 def offset(chunk: bytes, index: int) -> int:
-    """Return where an element begins, its length included; behind the last element: where the chunk ends."""
+    """Return where an element begins, its length included; past the last element: where the chunk ends."""
     at = 0
     for _ in range(index):
         at += LENGTH_BYTES
@@ -69,5 +69,5 @@ def find(chunk: bytes, element: bytes) -> list[int]:
 
 
 def _length_before(chunk: bytes, at: int) -> int:
-    # Arithmetic with bytes takes a tenth of `int.from_bytes` once compiled.
+    # Arithmetic with bytes is faster than `int.from_bytes` once compiled.
     return chunk[at - 4] << 24 | chunk[at - 3] << 16 | chunk[at - 2] << 8 | chunk[at - 1]

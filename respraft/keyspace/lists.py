@@ -1,8 +1,8 @@
 """Lists: elements in the order in which they were pushed.
 
-A small one is packed into the record of its key (`list_chunks.py`). A large one lies in chunks, as in Redis's
-quicklist. Each chunk has a number and a row. `rank_index.py` keeps the order of the chunks, and how many
-elements each of them has, so that an index is found without reading the elements before it.
+A small one is packed into the record of its key (`list_chunks.py`). A large one is stored in chunks, as in
+Redis's quicklist. Each chunk has a number and a row. `rank_index.py` keeps the order of the chunks, and how
+many elements each of them has, so that an index is found without reading the elements before it.
 
     rows      number of the chunk (8) -> elements
     orders    order of the chunks
@@ -35,10 +35,10 @@ CHUNK_ELEMENTS_MIN: Final = 32
 """A chunk with fewer elements after a removal joins the next one, if both together are small enough."""
 
 PACKED_AGAIN_MAX: Final = 32
-"""A list that has shrunk to so many elements moves back into its record, if they are small."""
+"""A list that has shrunk to this many elements moves back into its record, if they are small."""
 
 TRIMMED_IN_PLACE_MAX: Final = 32
-"""To pop so many elements is cheaper than to copy large ones that stay."""
+"""Popping up to this many elements is cheaper than copying the large ones that stay."""
 
 _EMPTY: Final = b"\0"
 _head: Final = struct.Struct(">QQQ")
@@ -54,7 +54,7 @@ class List:
         """Open a list.
 
         Args:
-            database: The key's.
+            database: The database of the key.
             collection: The number of its rows, or 0.
             value: What the record has; b"" for a new one.
         """
@@ -74,12 +74,12 @@ class List:
 
     @property
     def empty(self) -> bool:
-        """Whether it has no elements, so that its key must go."""
+        """Whether it has no elements, so that its key must be deleted."""
         return self._size == 0
 
     @property
     def size(self) -> int:
-        """Return the bytes of all elements, about."""
+        """Return the approximate bytes of all elements."""
         return self._bytes if self.collection else len(self.value)
 
     @property
@@ -90,7 +90,7 @@ class List:
     # The ends.
 
     def push(self, elements: list[bytes], *, front: bool = False) -> None:
-        """Add elements at the end, one behind the other, or at the front, one before the other."""
+        """Push elements one by one to the tail, or to the head."""
         if self.collection:
             self._push_rows(elements, front=front)
             return
@@ -158,7 +158,7 @@ class List:
     def find(self, element: bytes, *, reverse: bool = False, most: int | None = None) -> Iterator[int]:
         """Yield the indexes of all elements that equal `element`; with `reverse` the last one first.
 
-        `most` limits the search to so many elements. The list must not change meanwhile.
+        `most` limits the search to this many elements. The list must not change meanwhile.
         """
         stop = self._size if most is None else min(most, self._size)
         seen = 0
@@ -191,7 +191,7 @@ class List:
                 if not left:
                     break
         if not reverse:
-            affected.reverse()  # The last place first: removing a chunk moves those behind it.
+            affected.reverse()  # The last place first: removing a chunk moves those after it.
         for place, name, found in affected:
             elements = list_chunks.unpack(self._chunk(name))
             for index in sorted(found, reverse=True):

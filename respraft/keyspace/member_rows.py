@@ -1,7 +1,7 @@
-"""Elements: the rows of a large hash or set, in the order of their places.
+"""The rows of the members of a large hash or set, in the order of their places.
 
     rows      place | name -> value (of a field), or nothing (for a member of a set)
-    orders    "r" ...             sparse counts over these rows (`ranks.py`)
+    orders    "r" ...             the rank index of these rows (`ranks.py`)
 
 The place of a name is its CRC-32 (`record.py`), as for keys. So a scan has a numeric cursor that means the
 same on every node, and two sets have the same order.
@@ -20,10 +20,10 @@ HEAD_BYTES: Final = 16
 """Length of `MemberRows.head`."""
 
 _GET_COST: Final = 4
-"""To get a row takes as long as to pass over so many rows in an iteration."""
+"""One point lookup costs as much as iterating over this many rows."""
 
 MANY: Final = 16
-"""To count so many new rows at once is quicker than one by one."""
+"""From this many new rows on, the rank index is updated in one batch."""
 
 AT_ONCE_BYTES_MAX: Final = 64 << 20
 """The values of a larger collection are read one by one, so that each is charged before the next one."""

@@ -1,11 +1,11 @@
 """The last request of each client of RAFT.ONCE, and its reply.
 
-They lie in a database that clients cannot select. So FLUSHALL keeps them, and snapshots and digests contain
-them.
+They are stored in a database that clients cannot select. So FLUSHALL keeps them, and snapshots and digests
+contain them.
 
-The record of a client has the sequence of its last request. It stays for ever: 23 bytes and the client's id.
-Without it, a request that comes again would be executed again. Replies take a limited space
-(`generations.py`). Those to the clients stay that were active last.
+The record of a client has the sequence of its last request. It is never deleted: 23 bytes and the client's
+id. Without it, a request that comes again would be executed again. Replies take a limited space
+(`generations.py`). Those of the most recently active clients are kept.
 """
 
 from typing import Final
@@ -25,7 +25,7 @@ class OnceReplies:
     """A request is known by its client and its sequence: 1, 2, 3 and so on."""
 
     def __init__(self, data: Database, generation_bytes_max: int = GENERATION_BYTES_MAX) -> None:
-        """Take the database in which all of this lies. All nodes must have the same limit."""
+        """Open the replies in their database. All nodes must have the same limit."""
         self._data = data
         self._replies = Generations(data, generation_bytes_max)
 
@@ -46,9 +46,9 @@ class OnceReplies:
 
         Args:
             client: At least one byte.
-            sequence: Of the request.
+            sequence: The sequence number of the request.
             reply: None: it is not to be kept.
-            revision: Of the command.
+            revision: The revision of the command.
         """
         record = plain_header(STRING, revision) + _encode(sequence)
         self._data.put(client, record, self._data.get(client))

@@ -1,9 +1,9 @@
-"""Packed pairs: a small hash, or a small set of strings, as the bytes that lie in the record of its key.
+"""Packed pairs: a small hash, or a small set of strings, packed into the record of its key.
 
     number of pairs (1), and then for each pair: length (2) | name | length (2) | value
 
-All functions work on these bytes. Making a dictionary of them takes ten times as long as finding one name.
-Pairs keep the order in which they were added. The members of a set are names without values.
+All functions work on these bytes. Building a dictionary costs far more than finding one name. Pairs keep the
+order in which they were added. The members of a set are names without values.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ ABSENT: Final = -1
 _LENGTH_MAX: Final = 0xFFFF
 
 _SHORT: Final = [length.to_bytes(2, "big") for length in range(256)]
-"""Encoded lengths. To make one takes as long as the rest of a search."""
+"""Encoded lengths. Encoding one would double the cost of a search."""
 
 
 def encode_length(part: bytes) -> bytes:
@@ -102,7 +102,7 @@ def names(packed: bytes) -> list[bytes]:
     return found
 
 
-def words(packed: bytes) -> list[bytes]:
+def flat(packed: bytes) -> list[bytes]:
     """Return name and value of the first pair, of the second pair, and so on."""
     found: list[bytes] = []
     at = 1

@@ -1,11 +1,10 @@
 """Scores, and small sorted sets that are packed into the record of their key.
 
-A score lies in 8 bytes that sort as the numbers do. An *entry* is a score with its member behind it, so
+A score is stored in 8 bytes that sort as the numbers do. An *entry* is a score followed by its member, so
 entries sort as the members of a sorted set do: by score, then by member.
 
 Packed, a sorted set is the number of its members (1), and then in order for each: score (8) | length (2) |
-member. All functions work on these bytes. Making Python objects of them takes ten times as long as finding
-one member.
+member. All functions work on these bytes. Building Python objects costs far more than finding one member.
 """
 
 import struct

@@ -1,9 +1,9 @@
-"""Counts: a long sequence of parts, each with a name and a number of elements.
+"""A rank index: a long sequence of parts, each with a name and a number of elements.
 
 It finds the part that has the element at a position, and how many elements lie before a part, without reading
 the elements. `ranks.py` uses it for rows in the order of their keys, `lists.py` for the chunks of a list.
 
-The parts lie in pages. The rows of a map, all behind one prefix:
+The parts are stored in pages. The rows of a map, all with one prefix:
 
     b"p"               for each page: its number (4); then for each page: its elements (4)
     b"f"               the name of the first part of each page
@@ -98,15 +98,16 @@ class RankIndex:
         return page, len(self._row(b"c" + self._number(page))) - 1
 
     def next(self, place: Place) -> Place | None:
-        """Return the place behind another one; None behind the last part."""
+        """Return the place after another one; None after the last part."""
         page, part = place
         if part + 1 < len(self._row(b"c" + self._number(page))):
             return page, part + 1
         return (page + 1, 0) if page + 1 < self.pages() else None
 
     def walk(self, place: Place, *, reverse: bool = False) -> Iterator[tuple[Place, bytes, int]]:
-        """Yield place, name and number of elements of a part, and of all behind it, or before it with
-        `reverse`."""
+        """Yield place, name and number of elements of a part, and of all after it, or before it with
+        `reverse`.
+        """
         page, start = place
         pages = self.pages()
         while 0 <= page < pages:
@@ -174,9 +175,9 @@ class RankIndex:
             self._name_page(page, name)
 
     def insert(self, place: Place, name: bytes, count: int) -> Place:
-        """Insert a part at a place, so that the part that was there comes behind it. Return where it is now.
+        """Insert a part at a place, so that the part that was there comes after it. Return where it is now.
 
-        The place may also be the one behind the last part of a page.
+        The place may also be the one after the last part of a page.
         """
         page, part = place
         number = self._number(page)
@@ -340,7 +341,7 @@ def _find(packed: bytes, key: bytes) -> int:
     low = 1
     while low < number:
         middle = (low + number) >> 1
-        # Arithmetic with bytes, because it takes a tenth of `int.from_bytes` once compiled.
+        # Arithmetic with bytes, because it is faster than `int.from_bytes` once compiled.
         at = 4 * middle - 2
         start = packed[at] << 24 | packed[at + 1] << 16 | packed[at + 2] << 8 | packed[at + 3]
         end = packed[at + 4] << 24 | packed[at + 5] << 16 | packed[at + 6] << 8 | packed[at + 7]

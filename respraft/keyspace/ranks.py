@@ -6,7 +6,7 @@ Sparse counts answer both: the rows are divided into parts of 64 to 128 in the o
 The counts depend on nothing but the changes of the map, in their order. So they are the same on every node.
 
 Deleted rows slow down an iteration that passes over them until the store has compacted them. A queue leaves
-many at one end. So there is always a bound behind which the first row lies, with few deleted rows in between,
+many at one end. So there is always a bound after which the first row lies, with few deleted rows in between,
 and one at the end (`bounds`). Iterations begin and end there.
 """
 
@@ -29,9 +29,8 @@ PART_ROWS_MIN: Final = 32
 
 
 class Ranks:
-    """Whoever changes the map calls `add` or `add_many` behind each `put` of a new row, and `discard` behind
-    each `delete`.
-    """
+    """Whoever changes the map calls `add` or `add_many` after putting new rows, and `discard` after
+    `delete`."""
 
     __slots__ = ("_counts", "_rows")
 
@@ -82,7 +81,7 @@ class Ranks:
             end = start
 
     def discard(self, key: bytes) -> None:
-        """Count a row no more that was deleted. When none is left, the counts are of no use any more."""
+        """Stop counting a deleted row. Once no row is left, the counts cannot be used again."""
         place = self._counts.find(key)
         count = self._counts.change(place, -1)
         if count < PART_ROWS_MIN:
@@ -112,7 +111,7 @@ class Ranks:
         return next(self._walk(rank))[0]
 
     def items(self, rank: int, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Yield key and value of the row that has `rank` rows before it, and of all rows behind it.
+        """Yield key and value of the row that has `rank` rows before it, and of all rows after it.
 
         With `reverse`: of all rows before it, the largest key first. The map must not change while this goes
         on.
@@ -127,7 +126,7 @@ class Ranks:
         counts = self._counts
         page, part, skipped = counts.find_at(rank)
         if not reverse:
-            # Stop behind the last row. Looking for another one would pass over deleted rows.
+            # Stop after the last row. Looking for another one would pass over deleted rows.
             return islice(
                 self._rows.items(counts.name((page, part)), held=False),
                 skipped,

@@ -1,23 +1,23 @@
-"""Records and store keys: how the keyspace lies in the state store.
+"""Records and store keys: the layout of the keyspace in the state store.
 
-    r | database | place of the key | key                    record of a key
-    x | database | deadline (8) | place of the key | key     expiry index; value: the reference of the
-    record, if any v | database | number (8)                                a large string, whole
-    e | database | number (8) | ...                          rows of a collection
-    o | database | number (8) | ...                          rows of a collection in a second order
-    n | database                                             number of records, and of those that expire
-    m | name                                                 what the replica keeps: applied index,
-    sessions...
+    r | database | place | key                     record of a key
+    x | database | expire time (8) | place | key   expiry index; the value is the record's reference
+    v | database | number (8)                      a large string, whole
+    e | database | number (8) | ...                rows of a collection
+    o | database | number (8) | ...                rows of a collection in a second order
+    n | database                                   number of records, and of those with a TTL
+    m | name                                       metadata of the replica: applied index, sessions, ...
 
-    record = type (1) | revision (8) [| deadline (8)] [| reference (9)] [| value]        (integers are
-    big-endian)
+    record = type (1) | revision (8) [| expire time (8)] [| reference (9)] [| value]
+
+Integers are big-endian.
 
 Two bits of the type byte say which optional parts follow. So the first byte alone tells that a record has
-neither a deadline nor a reference.
+neither an expire time nor a reference.
 
-A record is small, because every command on a key reads it. Whatever is larger than `INLINE_BYTES_MAX` lies
-in rows with a number of their own, and the record has a *reference* to them. Numbers are never used again.
-So EXPIRE, RENAME and DEL cost the same for each size.
+A record is small, because every command on a key reads it. Whatever is larger than `INLINE_BYTES_MAX` is
+stored in rows with a number of their own, and the record has a *reference* to them. Numbers are never used
+again. So EXPIRE, RENAME and DEL cost the same for each size.
 
 The *place* of a key is its CRC-32. Records are in the order of their places. SCAN needs an order in which a
 64-bit cursor names a position on every node, and RANDOMKEY one in which a random position is a fair choice.
@@ -54,26 +54,26 @@ STREAM: Final = 6
 NO_EXPIRE_TIME: Final = 0
 
 NEVER: Final = (1 << 64) - 1
-"""Later than any deadline."""
+"""Later than any expire time."""
 
 HAS_TTL: Final = 0x80
-"""Bit of a record's first byte: a deadline follows."""
+"""Bit of a record's first byte: an expire time follows."""
 
 HAS_REFERENCE: Final = 0x40
 """Bit of a record's first byte: a reference follows."""
 
 PARTS_EXPIRE: Final = 0x20
-"""Bit of a record's first byte, and of its value's: parts of the value have deadlines of their own
+"""Bit of a record's first byte, and of its value's: parts of the value have expire times of their own
 (`hashes.py`). Their times follow the value's first byte."""
 
 PARTS: Final = b"p"
 """What the expiry index has for a key whose value has parts that expire, in place of a reference."""
 
 EXPIRES: Final = HAS_TTL | PARTS_EXPIRE
-"""Bits of the records that change or vanish by themselves."""
+"""Bits of the records that expire, as a whole or in part."""
 
 VALUE_AT: Final = 9
-"""Where the value begins in a record without deadline and reference."""
+"""Where the value begins in a record without expire time and reference."""
 
 INLINE_BYTES_MAX: Final = 4 << 10
 """The longest string that lies in its record. RocksDB reads as much at once in any case."""
@@ -99,7 +99,7 @@ _REFERENCE_BYTES: Final = 9
 _EXPIRY_END: Final = 17
 
 plain_header: Final = struct.Struct(">BQ").pack
-"""Type and revision -> the header of a record without a deadline."""
+"""Type and revision -> the header of a record without an expire time."""
 
 _plain: Final = struct.Struct(">BQ")
 _expiring: Final = struct.Struct(">BQQ")
@@ -109,7 +109,7 @@ _place: Final = struct.Struct(">I").pack
 
 
 class Record(NamedTuple):
-    """What is stored for a key, taken apart."""
+    """A decoded record."""
 
     type: int
     expire_at: int
@@ -139,7 +139,7 @@ def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list
     Args:
         revisions: One for each value.
         values: The new values.
-        deadlines: One for each value, or NO_EXPIRE_TIME. None: no string has one.
+        expiries: One for each value, or NO_EXPIRE_TIME. None: no string has one.
     """
     if expiries is None:
         return list(map(add, map(plain_header, repeat(STRING), revisions), values))
@@ -149,7 +149,7 @@ def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list
 
 
 def decode_record(stored: bytes) -> Record:
-    """Take apart what `encode_record` built."""
+    """Decode what `encode_record` built."""
     flags = stored[0]
     expire_at = NO_EXPIRE_TIME
     start = VALUE_AT
@@ -176,19 +176,19 @@ def revision_in(stored: bytes) -> int:
 
 
 def expiry_of(stored: bytes) -> int:
-    """Return the deadline of a record, or NO_EXPIRE_TIME."""
+    """Return the expire time of a record, or NO_EXPIRE_TIME."""
     if stored[0] & HAS_TTL:
         return int.from_bytes(stored[VALUE_AT:_EXPIRY_END], "big")
     return NO_EXPIRE_TIME
 
 
 def parts_expiry_of(stored: bytes) -> int:
-    """Return when the next part of a value expires; NEVER if no part has a deadline."""
+    """Return when the next part of a value expires; NEVER if no part has an expire time."""
     return _two_longs.unpack_from(stored, value_start(stored) + 1)[0] if stored[0] & PARTS_EXPIRE else NEVER
 
 
 def end_of_life(stored: bytes) -> int:
-    """Return when the key vanishes: at its deadline, or when the last part of its value has expired."""
+    """Return when the key expires: at its expire time, or with the last part of its value."""
     end = expiry_of(stored) or NEVER
     if stored[0] & PARTS_EXPIRE:
         end = min(end, _two_longs.unpack_from(stored, value_start(stored) + 1)[1])
@@ -196,7 +196,7 @@ def end_of_life(stored: bytes) -> int:
 
 
 def has_lost_all_parts(stored: bytes | None) -> bool:
-    """Tell whether a record vanishes because all parts of its value expire, and not at its deadline."""
+    """Tell whether a record expires with the last part of its value, and not at its own expire time."""
     return stored is not None and end_of_life(stored) < (expiry_of(stored) or NEVER)
 
 
@@ -251,7 +251,7 @@ def place_of(placed_key: bytes) -> int:
 
 
 def index_key(expire_at: int, placed_key: bytes) -> bytes:
-    """Return the key in the expiry index of a record that has a deadline."""
+    """Return the key in the expiry index of a record that has an expire time."""
     return _long(expire_at) + placed_key
 
 
@@ -270,7 +270,7 @@ def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
 
 
 def index_expiry(entry: bytes) -> int:
-    """Return the deadline in a key of the expiry index."""
+    """Return the expire time in a key of the expiry index."""
     return int.from_bytes(entry[:8], "big")
 
 
@@ -296,8 +296,7 @@ def count_key(database: int) -> bytes:
 
 
 def encode_counts(records: int, expiring: int) -> bytes | None:
-    """Return the stored form of how many records there are and how many have a deadline; None for an empty
-    database."""
+    """Encode the number of records, and of those with a TTL; None for an empty database."""
     return _two_longs.pack(records, expiring) if records else None
 
 

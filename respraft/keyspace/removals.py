@@ -1,7 +1,7 @@
-"""What is left of deleted keys, so that EXEC can tell whether a watched key has come and gone.
+"""A summary of deleted keys, so that EXEC can tell whether a watched key was created and deleted again.
 
 Keys are hashed into slots. A slot has the highest revision that one of its deleted keys had. So
-deleting old keys shows nothing. Keys share slots: the answer may be a wrong "yes", and is never a wrong "no".
+deleting old keys shows nothing. Keys share slots: there may be false positives, but no false negatives.
 
 This is a part of the replicated state. Every way to delete a key must note the same.
 """
@@ -14,7 +14,7 @@ from respraft.keyspace.record import DATABASES
 from respraft.keyspace.rows import Journal
 
 SLOTS: Final = 4096
-"""A key that is written and deleted while EXEC is under way aborts it by mistake once in so many times."""
+"""A key that is written and deleted while EXEC is under way aborts it by mistake once in this many times."""
 
 _FORMAT: Final = f">{SLOTS + DATABASES}Q"
 
@@ -40,7 +40,7 @@ class Removals:
 
     def __init__(self, stored: bytes, journal: Journal) -> None:
         """Begin with what `encode` has returned."""
-        # Behind the slots of keys, each database has one for all its keys.
+        # After the slots of keys, each database has one for all its keys.
         self._revisions: list[int] = (
             list(struct.unpack(_FORMAT, stored)) if stored else [0] * (SLOTS + DATABASES)
         )

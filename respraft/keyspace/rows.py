@@ -1,6 +1,6 @@
 """Rows: an ordered map from bytes to bytes. Recent changes are in memory, the rest is in the state store.
 
-All data of the keyspace lies in such maps: the records of a database, its expiry index, and the elements of
+All data of the keyspace is in such maps: the records of a database, its expiry index, and the elements of
 each large collection. A map holds the rows of the store whose keys begin with one prefix.
 
     recent       changes since the last hand-over to the store; only these may grow
@@ -8,7 +8,7 @@ each large collection. A map holds the rows of the store whose keys begin with o
     read         rows that were read from the store, to be read again; None: the store has no such row
     the store    everything else
 
-A row is looked up in this order. `get` costs 0.2 us in memory and 3 us in the store.
+A row is looked up in this order.
 
 Most maps have the same keys in memory as in the store. The records of a database are sorted by the place of
 their key (`record.py`). To compute a place takes longer than to find a row in memory. So such a map is
@@ -35,7 +35,7 @@ MAP_BYTES: Final = 1000
 """Memory of an open map without any row."""
 
 Journal: TypeAlias = list["RowChange | Undo"]
-"""What a command has changed, in order. `undo` takes it back."""
+"""What a command has changed, in order. `undo` reverts it."""
 
 RowChange: TypeAlias = tuple["Rows", bytes, bytes | None, bool]
 """A map, a key, and the recent change that the key had before: its value (UNKNOWN: there was none), and
@@ -46,12 +46,12 @@ class Undo(Protocol):
     """A change that is more than one row."""
 
     def undo(self) -> None:
-        """Take it back. All later changes are taken back already."""
+        """Undo the change. All later changes are undone already."""
         ...
 
 
 class _Superseded:
-    """Stands in the journal for a change that an earlier one takes back, too."""
+    """Replaces a journal entry that is not needed, because undoing an earlier one has the same effect."""
 
     def undo(self) -> None:
         """Do nothing."""
@@ -61,11 +61,11 @@ _SUPERSEDED: Final = _Superseded()
 
 
 class ReadOnly(Exception):
-    """Something else than a write of a committed entry has tried to change the keyspace."""
+    """Something other than a write of a committed entry has tried to change the keyspace."""
 
 
 def undo(journal: Journal, mark: int = 0) -> None:
-    """Take back what the journal has from position `mark` on, the last change first."""
+    """Undo the journal from position `mark` on, the last change first."""
     while len(journal) > mark:
         change = journal.pop()
         if isinstance(change, tuple):
@@ -230,7 +230,7 @@ class Rows:
         """Create or overwrite a row.
 
         Args:
-            key: Of the row.
+            key: The key of the row.
             value: May be empty.
             new: True if the caller knows that there is no such row. Then a `delete` soon after costs nothing.
         """
@@ -332,7 +332,7 @@ class Rows:
         return _charged_keys(self._merged(over, stored, low, high, reverse=reverse), self.budget, held=held)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
-        """Take one change back."""
+        """Undo one change."""
         recent = self._recent
         if before is UNKNOWN:
             if recent.rows.pop(key, UNKNOWN) is not UNKNOWN:
@@ -382,7 +382,7 @@ class Rows:
         return written
 
     def forget(self, rows_max: int) -> bool:
-        """Drop the oldest of the rows that were read from the store. Return whether none is left."""
+        """Evict the oldest rows of the read cache. Return whether it is empty."""
         self._drop_read(list(islice(self._read, rows_max)))
         return not self._read
 
@@ -421,7 +421,7 @@ class Rows:
             recent.created.remove(key)
             del rows[key]
             recent.discard_key(key)
-            if not recent.hides:  # A lock or a queue comes and goes. So do not ask the store each time.
+            if not recent.hides:  # Locks and queues are created and deleted repeatedly, so cache the absence.
                 self._keep_one(key, None)
             return
         rows[key] = value
@@ -478,7 +478,7 @@ class Rows:
         """Return the values of rows that have no recent change.
 
         Args:
-            keys: Of the rows.
+            keys: The keys of the rows.
             keep: Whether to keep what is read from the store, to be read again.
         """
         if self._recent.hides:
@@ -500,7 +500,7 @@ class Rows:
         return values
 
     def _keep_one(self, key: bytes, value: bytes | None) -> None:
-        """Keep a row that the store has, or the knowledge that it has none. Nothing is kept of it yet."""
+        """Cache a row of the store, or its absence. The key must not be cached yet."""
         if not self._open:
             return
         if not self._read:
@@ -599,7 +599,7 @@ def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: Budget, *, held:
 
 
 def end_of(prefix: bytes) -> bytes:
-    """Return the first key behind all keys that begin with `prefix`."""
+    """Return the first key after all keys that begin with `prefix`."""
     short = prefix.rstrip(b"\xff")
     return short[:-1] + bytes((short[-1] + 1,))
 

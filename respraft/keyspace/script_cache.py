@@ -1,8 +1,8 @@
-"""Scripts by the SHA-1 of their text. They lie in a database that clients cannot select.
+"""The script cache: scripts by their SHA-1, in a database that clients cannot select.
 
 A script of SCRIPT LOAD stays until SCRIPT FLUSH. Programs send many texts with EVAL that they never use
-again, because they put values into them. So these are forgotten when there are many later ones
-(`generations.py`). Redis does so since version 7.4.
+again, because they put values into them. So these are evicted, the oldest first (`generations.py`). Redis
+does so since version 7.4.
 
     record "loaded"     bytes of all scripts of SCRIPT LOAD (8) | how many they are (8)
     collection 2^63     the scripts of SCRIPT LOAD
@@ -35,7 +35,7 @@ class Scripts:
         generation_bytes_max: int = GENERATION_BYTES_MAX,
         loaded_bytes_max: int = LOADED_BYTES_MAX,
     ) -> None:
-        """Take the database in which the scripts lie. All nodes must have the same limits."""
+        """Open the cache in its database. All nodes must have the same limits."""
         self._data = data
         self._loaded_bytes_max = loaded_bytes_max
         self._loaded = prefix_of(ELEMENTS, data.number, _LOADED_ROWS)
@@ -69,7 +69,7 @@ class Scripts:
         return True
 
     def note(self, name: bytes, text: bytes, revision: int) -> None:
-        """Keep a script of EVAL for some time."""
+        """Cache a script of EVAL. It may be evicted."""
         if self._data.rows(_LOADED_ROWS).get(name) is None and not self._sent.is_fresh(name):
             self._sent.put(name, text, revision)
 

@@ -26,14 +26,14 @@ PACKED_BYTES_MAX: Final = 4 << 10
 """A set that would take more bytes than this in its record has rows."""
 
 PACKED_AGAIN_MAX: Final = 32
-"""A set that has shrunk to so many members moves back into its record, if they are small."""
+"""A set that has shrunk to this many members moves back into its record, if they are small."""
 
 PACKED_INTEGERS_MAX: Final = 512
 """A set with more members has rows, also if they are integers."""
 
 _INTSET: Final = 0
 _HASHTABLE: Final = 1
-"""Redis would not keep the set as an intset. That stays so."""
+"""Redis would not keep the set as an intset. The flag is never cleared."""
 
 
 class Set:
@@ -45,7 +45,7 @@ class Set:
         """Open a set.
 
         Args:
-            database: The key's.
+            database: The database of the key.
             collection: The number of its rows, or 0.
             value: What the record has; b"" for a new one.
         """
@@ -70,7 +70,7 @@ class Set:
 
     @property
     def empty(self) -> bool:
-        """Whether it has no members, so that its key must go."""
+        """Whether it has no members, so that its key must be deleted."""
         return len(self) == 0
 
     @property

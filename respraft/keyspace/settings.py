@@ -1,4 +1,4 @@
-"""Settings of the whole cluster. Most of them decide in which form Redis would keep a value.
+"""Replicated settings. Most of them decide which encoding Redis would use for a value.
 
 They are a part of the replicated state, because OBJECT ENCODING, DUMP and XTRIM with `~` show them, and each
 node must answer the same. CONFIG SET changes them. A new value counts from the next write on: no existing
@@ -26,9 +26,9 @@ DEFAULTS: Final = {
     "zset-max-listpack-entries": 128,
     "zset-max-listpack-value": 64,
 }
-"""The settings with their defaults. All but those for RAFT.WATCH and key events are those of Redis 7.0. The
-state has only what differs from the defaults. So a release that changes a default also needs a new feature
-level."""
+"""The settings with their defaults. All but those for RAFT.WATCH and keyspace notifications are those of
+Redis 7.0. The state has only what differs from the defaults. So a release that changes a default also needs a
+new feature level."""
 
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 

@@ -1,7 +1,7 @@
-"""A sorted set of keys that stays cheap to change: one more key costs about a microsecond.
+"""A sorted set of keys that is cheap to change.
 
-Sorting anew for each iteration would cost milliseconds at 100,000 keys. Inserting into one long list would
-move half a megabyte for each key. So the keys lie in a list of short sorted lists.
+Sorting for each iteration, or inserting into one long list, would take time in proportion to the number of
+keys. So the keys are kept in a list of short sorted lists.
 """
 
 from bisect import bisect_left

@@ -1,17 +1,16 @@
 """Sorted sets: members in the order of their scores.
 
-A small one is packed into the record of its key (`packed_scores.py`). A large one has two rows for each
-member, and the record describes it:
+A small one is packed into the record of its key (`packed_scores.py`). A large one has two
 
-    rows      place | member -> score         finds the score of a member orders    score | member
-    the members in order orders    0, 0 | ...                      sparse counts over these (`ranks.py`). No
-    score begins with two zeros.
+    rows      place | member -> score    finds the score of a member
+    orders    score | member             the members in order
+    orders    0, 0 | ...                 their rank index (`ranks.py`); no score begins with two zeros
 
     record    flags (1) | packed members
     record    flags (1) | number of members (8) | their bytes (8)
 
-Members are passed as *entries*, which are 8 bytes of score with the member behind them. They sort as the
-members do.
+Members are passed as *entries*, which are 8 bytes of score followed by the member. They sort as the members
+do.
 """
 
 import struct
@@ -42,13 +41,13 @@ PACKED_BYTES_MAX: Final = 4 << 10
 """A sorted set that would take more bytes than this in its record has rows."""
 
 PACKED_AGAIN_MAX: Final = 32
-"""A sorted set that has shrunk to so many members moves back into its record, if they are small."""
+"""A sorted set that has shrunk to this many members moves back into its record, if they are small."""
 
 MANY: Final = 16
-"""To count so many new members at once is quicker than one by one."""
+"""From this many new members on, the rank index is updated in one batch."""
 
 _SKIPLIST: Final = b"\1"
-"""Flag: Redis would not keep the sorted set as a listpack. It stays."""
+"""Flag: Redis would not keep the sorted set as a listpack. It is never cleared."""
 
 _LISTPACK: Final = b"\0"
 _COUNTS: Final = b"\0\0"
@@ -76,7 +75,7 @@ class SortedSet:
         """Open a sorted set.
 
         Args:
-            database: The key's.
+            database: The database of the key.
             collection: The number of its rows, or 0.
             value: What the record has; b"" for a new one.
         """
@@ -102,7 +101,7 @@ class SortedSet:
 
     @property
     def empty(self) -> bool:
-        """Whether it has no members, so that its key must go."""
+        """Whether it has no members, so that its key must be deleted."""
         return len(self) == 0
 
     @property
@@ -261,7 +260,7 @@ class SortedSet:
         return islice(self.entries_from(first, reverse=reverse), stop - start - skipped)
 
     def entries_from(self, position: int, *, reverse: bool = False) -> Iterator[bytes]:
-        """Yield the entry at a position, and all entries behind it, or before it with `reverse`."""
+        """Yield the entry at a position, and all entries after it, or before it with `reverse`."""
         if self.collection:
             return map(_FIRST, self._ranks.items(position, reverse=reverse))
         entries = scores.unpack(self._packed)

@@ -27,8 +27,8 @@ _LOWEST_ID: Final = bytes(_ID_BYTES)
 _HIGHEST_ID: Final = b"\xff" * _ID_BYTES
 
 _ACKNOWLEDGED_MAX: Final = 100
-"""After so many acknowledged entries, the group looks for its first pending entry. A search that begins there
-meets few deleted rows, however many entries have passed through the group."""
+"""After this many acknowledged entries, the group looks for its first pending entry. A search that begins
+there meets few deleted rows, however many entries have passed through the group."""
 
 _group: Final = struct.Struct(">I16sq16sIQII")
 _consumer: Final = struct.Struct(">QQ")
@@ -84,8 +84,8 @@ class Group:
         """Open a group.
 
         Args:
-            rows: Of all groups of the stream.
-            name: Of the group.
+            rows: The rows of all groups of the stream.
+            name: The name of the group.
             stored: The value of the group's row.
         """
         self._rows = rows
@@ -194,7 +194,7 @@ class Group:
         self._rows.put(_PENDING + self._number + entry_id, stored, new=before is None)
 
     def acknowledge(self, entry_id: bytes) -> bool:
-        """End that an entry is pending; tell whether it was."""
+        """Remove an entry from the pending entries list (PEL); tell whether it was there."""
         pending = self.find(entry_id)
         if pending is None:
             return False
@@ -250,7 +250,7 @@ def create_group(rows: Rows, name: bytes, number: int, last_id: bytes, entries_r
     """Create a group.
 
     Args:
-        rows: Of all groups of the stream.
+        rows: The rows of all groups of the stream.
         name: No other group has it.
         number: No other group of the stream ever had it.
         last_id: See `Group`.

@@ -1,8 +1,8 @@
-"""Nodes of a stream: entries in a row, as bytes.
+"""Nodes of a stream: consecutive entries, packed into bytes.
 
     node     first id (16) | live entries (2) | entries (2) | size (4) | names | entries
     entry    form (1) | last bytes of the id | [names] | values        a deleted entry ends after its id
-    names    length (1 or 5) | words, each with its length in front    values have the same form
+    names    length (1 or 5) | strings, each with its length first     values have the same form
 
 The first byte of an entry says how many bytes of its id follow: an id shares the other bytes with the node's
 first id. An entry has names only if they differ from those of the node's first entry.
@@ -57,24 +57,24 @@ _head: Final = struct.Struct(">16sHHI")
 _two_longs: Final = struct.Struct(">QQ")
 
 
-def create(entry_id: bytes, words: list[bytes]) -> bytes:
+def create(entry_id: bytes, fields: list[bytes]) -> bytes:
     """Return a node with one entry.
 
     Args:
-        entry_id: Of the entry.
-        words: Its first name, the value of that, the second name, and so on.
+        entry_id: The id of the entry.
+        fields: Its first name, the value of that, the second name, and so on.
     """
-    names = words[::2]
-    size = _LISTPACK_BYTES + 3 * _SMALL_INTEGER_BYTES + _integer_size(len(names)) + _words_size(names)
-    return append(_head.pack(entry_id, 0, 0, size) + _pack(names), entry_id, words)
+    names = fields[::2]
+    size = _LISTPACK_BYTES + 3 * _SMALL_INTEGER_BYTES + _integer_size(len(names)) + _fields_size(names)
+    return append(_head.pack(entry_id, 0, 0, size) + _pack(names), entry_id, fields)
 
 
-def append(node: bytes, entry_id: bytes, words: list[bytes]) -> bytes:
-    """Add an entry behind all others."""
+def append(node: bytes, entry_id: bytes, fields: list[bytes]) -> bytes:
+    """Add an entry after all others."""
     first, live, count, size = _head.unpack_from(node)
-    names, values = words[::2], words[1::2]
+    names, values = fields[::2], fields[1::2]
     packed_names = _pack(names)
-    size += _SMALL_INTEGER_BYTES + _distance_size(first, entry_id) + _words_size(values)
+    size += _SMALL_INTEGER_BYTES + _distance_size(first, entry_id) + _fields_size(values)
     form = _stored_id_length(first, entry_id)
     stored_id = entry_id[ID_BYTES - form :]
     if node.startswith(packed_names, _NAMES_AT):
@@ -82,19 +82,19 @@ def append(node: bytes, entry_id: bytes, words: list[bytes]) -> bytes:
         size += _integer_size(len(names) + 3)
     else:
         form |= _OTHER_NAMES
-        size += _words_size(names) + _integer_size(len(names)) + _integer_size(2 * len(names) + 4)
+        size += _fields_size(names) + _integer_size(len(names)) + _integer_size(2 * len(names) + 4)
     head = _head.pack(first, live + 1, count + 1, size)
     return b"".join((head, node[_NAMES_AT:], _BYTES[form], stored_id, packed_names, _pack(values)))
 
 
-def is_full(node: bytes, settings: Settings, words: list[bytes]) -> bool:
+def is_full(node: bytes, settings: Settings, fields: list[bytes]) -> bool:
     """Tell whether an entry with these names and values needs another node.
 
     XADD calls this. Compiled code reads single bytes faster than it calls `struct`.
     """
     size = node[20] << 24 | node[21] << 16 | node[22] << 8 | node[23]
-    for word in words:
-        size += len(word)
+    for string in fields:
+        size += len(string)
     if size >= min(settings.stream_node_max_bytes or SIZE_MAX, SIZE_MAX):
         return True
     count = node[18] << 8 | node[19]  # Deleted entries count.
@@ -130,11 +130,11 @@ def live_entries(node: bytes) -> int:
 
 
 def entries(node: bytes, low: bytes, high: bytes, *, reverse: bool) -> Iterator[tuple[bytes, list[bytes]]]:
-    """Yield id and words of the live entries with low <= id <= high."""
+    """Yield id and fields of the live entries with low <= id <= high."""
     names = names_of(node)
     found = _live_between(node, low, high)
     for entry_id, at in reversed(list(found)) if reverse else found:
-        yield entry_id, _words_at(node, at, names)
+        yield entry_id, _fields_at(node, at, names)
 
 
 def delete(node: bytes, entry_id: bytes) -> bytes | None:
@@ -168,17 +168,17 @@ def drop_before(node: bytes, entry_id: bytes) -> bytes:
     raise AssertionError("a node keeps at least one entry")
 
 
-def _words_at(node: bytes, at: int, names: list[bytes]) -> list[bytes]:
-    """Return the words of the live entry at an offset. `names` are those of the node's first entry."""
+def _fields_at(node: bytes, at: int, names: list[bytes]) -> list[bytes]:
+    """Return the fields of the live entry at an offset. `names` are those of the node's first entry."""
     form = node[at]
     at += 1 + (form & _ID_LENGTH)
     if form & _OTHER_NAMES:
         names = _unpack(node, at)
         at = _end_of(node, at)
-    words = names * 2
-    words[::2] = names
-    words[1::2] = _unpack(node, at)
-    return words
+    fields = names * 2
+    fields[::2] = names
+    fields[1::2] = _unpack(node, at)
+    return fields
 
 
 def _cut(node: bytes, at: int, removed: int) -> bytes:
@@ -259,15 +259,15 @@ def _end_of(node: bytes, at: int) -> int:
     return at + 1 + length
 
 
-def _pack(words: list[bytes]) -> bytes:
-    """Join words, and put the length of the whole in front."""
+def _pack(fields: list[bytes]) -> bytes:
+    """Join strings, and put the length of the whole in front."""
     parts = [b""]
     size = 0
-    for word in words:
-        length = _length(len(word))
-        size += len(length) + len(word)
+    for string in fields:
+        length = _length(len(string))
+        size += len(length) + len(string)
         parts.append(length)
-        parts.append(word)
+        parts.append(string)
     parts[0] = _length(size)
     return b"".join(parts)
 
@@ -277,15 +277,15 @@ def _length(length: int) -> bytes:
 
 
 def _unpack(node: bytes, at: int) -> list[bytes]:
-    """Return the words that `_pack` joined."""
-    words: list[bytes] = []
+    """Return the strings that `_pack` joined."""
+    fields: list[bytes] = []
     end = _end_of(node, at)
     at += 5 if node[at] == _LONG else 1
     while at < end:
         start = at + 5 if node[at] == _LONG else at + 1
         at = _end_of(node, at)
-        words.append(node[start:at])
-    return words
+        fields.append(node[start:at])
+    return fields
 
 
 def _stored_id_length(first: bytes, entry_id: bytes) -> int:
@@ -319,14 +319,14 @@ def _integer_size(number: int) -> int:
     return _integer_size((number + (1 << 63)) % (1 << 64) - (1 << 63))
 
 
-def _words_size(words: list[bytes]) -> int:
-    """Return what words take in a listpack, which stores the digits of an integer as a number."""
+def _fields_size(fields: list[bytes]) -> int:
+    """Return what strings take in a listpack, which stores the digits of an integer as a number."""
     total = 0
-    for word in words:
-        if intset.encode(word):
-            total += _integer_size(int(word))
+    for string in fields:
+        if intset.encode(string):
+            total += _integer_size(int(string))
         else:
-            size = len(word)
+            size = len(string)
             size += 1 if size < 64 else 2 if size < 4096 else 5
             total += size + _length_behind_size(size)
     return total

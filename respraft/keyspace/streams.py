@@ -1,7 +1,7 @@
 """Streams: entries in the order of their ids.
 
-Entries lie in nodes of up to 100 (`stream_nodes.py`). The record of the key has the last node, which XADD
-changes. Each other node has a row, and its key is the node's first id. So a small stream is whole in its
+Entries are stored in nodes of up to 100 (`stream_nodes.py`). The record of the key has the last node, which
+XADD changes. Each other node has a row, and its key is the node's first id. So a small stream is whole in its
 record, and XADD costs the same for a large one.
 
     record    head | the last node, unless it is full and large
@@ -25,11 +25,11 @@ LOWEST_ID: Final = bytes(16)
 HIGHEST_ID: Final = b"\xff" * 16
 
 NODE_WORK: Final = 10
-"""Deleting a node costs as much as changing so many elements."""
+"""Deleting a node costs as much as changing this many elements."""
 
 RECORD_BYTES_MAX: Final = 8 << 10
 """A full node with more bytes leaves the record, because each command on the key reads the record. With the
-default settings, only a node with a long entry has so many bytes."""
+default settings, only a node with a long entry has this many bytes."""
 
 UNKNOWN_COUNT: Final = -1
 """A number of entries that the stream cannot tell."""
@@ -59,7 +59,7 @@ class Stream:
         """Open a stream.
 
         Args:
-            database: The key's.
+            database: The database of the key.
             collection: The number of its rows, or 0.
             value: What the record has; b"" for a new one.
         """
@@ -125,20 +125,20 @@ class Stream:
 
     # Entries.
 
-    def append(self, entry_id: bytes, words: list[bytes]) -> None:
+    def append(self, entry_id: bytes, fields: list[bytes]) -> None:
         """Add an entry.
 
         Args:
             entry_id: Higher than `last_id`.
-            words: The first name, its value, the second name, and so on.
+            fields: The first name, its value, the second name, and so on.
         """
         assert entry_id > self.last_id, "ids only rise"
-        if self._node and nodes.is_full(self._node, self._database.settings, words):
+        if self._node and nodes.is_full(self._node, self._database.settings, fields):
             self._store_node()
         if self._node:
-            self._node = nodes.append(self._node, entry_id, words)
+            self._node = nodes.append(self._node, entry_id, fields)
         else:
-            self._node = nodes.create(entry_id, words)
+            self._node = nodes.create(entry_id, fields)
         if not self._fits(self._node):
             self._store_node()
         self.length += 1
@@ -150,7 +150,7 @@ class Stream:
     def entries(
         self, low: bytes = LOWEST_ID, high: bytes = HIGHEST_ID, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, list[bytes]]]:
-        """Yield id and words of the entries with low <= id <= high. The stream must not change meanwhile.
+        """Yield id and fields of the entries with low <= id <= high. The stream must not change meanwhile.
 
         The caller charges those that it keeps.
         """
@@ -168,13 +168,13 @@ class Stream:
         """Add entries in a node of their own, or in several ones if they are too many."""
         if self._node:
             self._store_node()
-        for entry_id, words in entries:
-            self.append(entry_id, words)
+        for entry_id, fields in entries:
+            self.append(entry_id, fields)
 
     def get(self, entry_id: bytes) -> list[bytes] | None:
-        """Return the words of an entry, or None."""
-        for _, words in self.entries(entry_id, entry_id):
-            return words
+        """Return the fields of an entry, or None."""
+        for _, fields in self.entries(entry_id, entry_id):
+            return fields
         return None
 
     def delete(self, ids: list[bytes]) -> int:
@@ -251,7 +251,7 @@ class Stream:
         """Return all consumer groups in the order of their names."""
         return all_groups(self._group_rows()) if self._last_group else []
 
-    # How far a group is behind.
+    # The lag of a group.
 
     def deliver(self, group: Group, entry_id: bytes) -> None:
         """Note that a group gets an entry, perhaps again."""
@@ -273,7 +273,7 @@ class Stream:
         return None if read == UNKNOWN_COUNT else self.added - read
 
     def _has_deleted_from(self, low: bytes) -> bool:
-        """Tell whether XDEL may have left a gap behind an id."""
+        """Tell whether XDEL may have left a gap after an id."""
         return self.length > 0 and LOWEST_ID != self.max_deleted_id >= max(low, self.first_id)
 
     def entries_up_to(self, entry_id: bytes) -> int:
@@ -410,5 +410,5 @@ class Stream:
 
 
 def _behind(key: bytes) -> bytes:
-    """Return the first key behind a key."""
+    """Return the first key after a key."""
     return key + b"\0"

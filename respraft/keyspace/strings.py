@@ -3,7 +3,7 @@
 SET stores such a string whole, in one row of its own. The first change of a part (APPEND, SETRANGE, SETBIT)
 cuts it into pieces of `PIECE_BYTES`, each in a row. Then a change costs as much as the pieces that it
 touches, however long the string is. A piece that has only zero bytes needs no row, so a bitmap with one bit
-far behind is small.
+at a high offset is small.
 
 The record holds the length of the string, and the reference to its row or pieces.
 """

@@ -1,7 +1,7 @@
-"""Texts with names, outside of the keys: libraries of functions, and users.
+"""System tables: named texts outside the keys, such as function libraries and ACL users.
 
-They lie in databases that clients cannot select. So FLUSHALL keeps them, and snapshots and digests contain
-them.
+They are stored in databases that clients cannot select. So FLUSHALL keeps them, and snapshots and digests
+contain them.
 """
 
 from collections.abc import Iterator
@@ -20,10 +20,10 @@ from respraft.keyspace.record import (
 
 
 class SystemTable:
-    """All texts of one kind."""
+    """One table, which maps names to texts."""
 
     def __init__(self, data: Database) -> None:
-        """Take the database in which they lie."""
+        """Open the table in its database."""
         self._data = data
         self.changes = 0
         """Grows with each change that this process has seen. It is not a part of the state."""

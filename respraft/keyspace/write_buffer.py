@@ -1,4 +1,4 @@
-"""Changes of one ordered map (`rows.py`) that the store does not have yet."""
+"""The write buffer: changes of one ordered map (`rows.py`) that the store does not have yet."""
 
 import heapq
 from collections.abc import Iterable, Iterator

@@ -1,4 +1,4 @@
-"""Makes commands of the entries of an RDB file. They can be repeated: each entry replaces its key."""
+"""Turns the entries of an RDB file into commands. They are idempotent: each entry replaces its key."""
 
 import struct
 from collections.abc import Iterator
@@ -36,7 +36,7 @@ def commands_of(entry: Entry) -> Iterator[Command]:
         case Parts(parts):
             yield [b"DEL", key]
             for part in parts:
-                yield [_ADD[part.kind], key, *_words(part)]
+                yield [_ADD[part.kind], key, *_arguments(part)]
         case StreamParts():
             yield [b"DEL", key]
             yield from _stream(key, value)
@@ -44,17 +44,17 @@ def commands_of(entry: Entry) -> Iterator[Command]:
         yield [b"PEXPIREAT", key, expire_at]
 
 
-def _words(part: Value) -> list[bytes]:
+def _arguments(part: Value) -> list[bytes]:
     if part.kind is not Kind.SORTED_SET:
         return list(part.elements)
     pairs = zip(part.scores, part.elements, strict=True)
-    return [word for score, member in pairs for word in (b"%r" % score, member)]
+    return [arg for score, member in pairs for arg in (b"%r" % score, member)]
 
 
 def _stream(key: bytes, value: StreamParts) -> Iterator[Command]:
     for node in value.nodes:
-        for entry_id, words in node.entries:
-            yield [b"XADD", key, _id(entry_id), *words]
+        for entry_id, fields in node.entries:
+            yield [b"XADD", key, _id(entry_id), *fields]
     stream = value.rest()
     facts: Command = [b"ENTRIESADDED", stream.added, b"MAXDELETEDID", _id(stream.max_deleted_id)]
     yield [b"XSETID", key, _id(stream.last_id), *facts]

@@ -1,7 +1,7 @@
 """Write an RDB file from the state of a node. Redis 7.0 and later versions load it.
 
-The file has keys, deadlines, databases and libraries of functions. An RDB file cannot have users, settings
-and scripts. Redis 7.0 has no deadlines for the fields of hashes: the fields stay.
+The file has keys, expire times, databases and libraries of functions. An RDB file cannot have users, settings
+and scripts. Redis 7.0 has no hash field expiry, so such fields lose their TTL.
 
 A large collection is written element by element. So the memory does not grow with the data.
 """
@@ -52,7 +52,7 @@ PART_ELEMENTS: Final = 1000
 """Elements of a larger collection that are encoded together."""
 
 TRIM_KEYS: Final = 1000
-"""After so many keys, the keyspace forgets what it has read."""
+"""After this many keys, the keyspace trims its read cache."""
 
 _Element = TypeVar("_Element")
 
@@ -62,7 +62,7 @@ class Exported(msgspec.Struct):
 
     keys: int = 0
     hashes_with_ttls: int = 0
-    """Hashes whose fields lose their deadlines."""
+    """Hashes whose fields lose their TTL."""
 
 
 def export(
@@ -72,7 +72,7 @@ def export(
 
     Args:
         store: The state. Nothing is changed.
-        writer: Of a new file.
+        writer: The writer of a new file.
         advance: Called with the number of keys since the last call.
 
     Raises:

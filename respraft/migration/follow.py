@@ -1,7 +1,7 @@
 """Follow a running Redis server, so that a switch to respraft takes seconds.
 
-First everything that the server has is imported, and then each command that it executes. Redis tells its
-replicas the effects: deadlines are times, and a script is the commands that it has called. Commands go to the
+First everything that the server has is imported, and then each command that it executes. Redis replicates
+effects: expire times are absolute, and a script is the commands that it has called. Commands go to the
 cluster in their order, on one connection.
 
 The cluster is *behind* by the bytes of commands that Redis has executed and the cluster has not. While
@@ -34,7 +34,7 @@ class Follower:
     """Executes the commands of a Redis server on a cluster."""
 
     def __init__(self, source: Server, replica: Replica, target: Target) -> None:
-        """Begin behind the RDB file, which was imported.
+        """Begin after the RDB file, which was imported.
 
         Args:
             source: The Redis server.
@@ -84,16 +84,16 @@ class Follower:
                 if is_done(behind, behind_s):
                     return behind
 
-    def _execute(self, words: list[Any]) -> None:
-        self._applied += len(packed(words))
-        name = words[0].upper()
+    def _execute(self, args: list[Any]) -> None:
+        self._applied += len(packed(args))
+        name = args[0].upper()
         if name == b"SELECT":
-            database = int(words[1])
+            database = int(args[1])
             self._skips = database >= DATABASES
             if not self._skips:
                 self._target.select(database)
         elif name not in _LEFT_OUT and not self._skips:
-            self._target.send(words)
+            self._target.send(args)
             self.commands += 1
 
     def _behind_s(self) -> float:

@@ -1,10 +1,10 @@
-"""Receives everything that a Redis server has and executes, as a replica does.
+"""PSYNC: receives the data and the replication stream of a Redis server, as a replica does.
 
     this thread                                  Redis
       PSYNC ? -1                           -->
                                            <--   +FULLRESYNC id offset
                                            <--   an RDB file           -> `file`
-                                           <--   commands, for ever    -> `stream`
+                                           <--   commands, forever    -> `stream`
       REPLCONF ACK offset, each second     -->
 
 The server drops a replica that receives too slowly. So a thread of its own puts everything into files, and
@@ -41,16 +41,16 @@ class Replica:
         self.file = Spool(directory, "file")
         """The RDB file."""
         self.stream = Spool(directory, "stream")
-        """The commands behind it."""
+        """The replication stream that follows it."""
         self._server = server
         self._rest = b""  # Was received, and not used yet.
         self._stopping = False
         self._connection = Connection(server)
-        words = self._begin("?", -1)
-        if words[0] != "+FULLRESYNC":
-            raise ServerRefused(f"{server.address} does not accept replicas: {' '.join(words)}")
-        self._id = words[1]
-        self.offset = int(words[2])
+        reply = self._begin("?", -1)
+        if reply[0] != "+FULLRESYNC":
+            raise ServerRefused(f"{server.address} does not accept replicas: {' '.join(reply)}")
+        self._id = reply[1]
+        self.offset = int(reply[2])
         """Where the stream begins. Redis counts its bytes."""
         self._received = self.offset
         self._thread = Thread(target=self._run, name="respraft-replica", daemon=True)
@@ -63,10 +63,10 @@ class Replica:
         self._connection.close()
 
     def _begin(self, replication_id: str, offset: int) -> list[str]:
-        """Ask for everything, or for everything from an offset on. Return the words of the answer."""
+        """Ask for everything, or for everything from an offset on. Return the parts of the reply."""
         self._rest = b""
         self._connection.demand("REPLCONF", "capa", "psync2")
-        self._connection.send_words("PSYNC", replication_id, offset)
+        self._connection.send_command("PSYNC", replication_id, offset)
         return self._line().split()
 
     def _line(self) -> str:
@@ -116,7 +116,7 @@ class Replica:
             self._received += len(data)
             if time.monotonic() - told_s >= ACK_S:
                 told_s = time.monotonic()
-                self._connection.send_words("REPLCONF", "ACK", self._received)
+                self._connection.send_command("REPLCONF", "ACK", self._received)
 
     def _continue(self) -> None:
         """Connect again, and ask for what is missing."""
@@ -124,16 +124,16 @@ class Replica:
             time.sleep(RETRY_S if attempt else 0)
             try:
                 self._connection = Connection(self._server)
-                words = self._begin(self._id, self._received + 1)
+                reply = self._begin(self._id, self._received + 1)
             except ServerRefused:
                 raise
             except ServerFailed:
                 continue
-            if words[0] != "+CONTINUE":
+            if reply[0] != "+CONTINUE":
                 raise ServerRefused(
                     f"the connection to {self._server.address} was lost for too long, and Redis no longer "
                     "has what was missed. Start the import again. A larger repl-backlog-size in Redis helps"
                 )
-            self._id = words[1] if len(words) > 1 else self._id
+            self._id = reply[1] if len(reply) > 1 else self._id
             return
         raise ServerFailed(f"the connection to {self._server.address} was lost and does not come back")

@@ -1,4 +1,4 @@
-"""Sends commands to a node of respraft, many at a time, and counts what it refuses.
+"""Pipelines commands to a node of respraft, and counts what it refuses.
 
 While the node executes some commands, the next ones are sent, and the replies are read later. So round trips
 cost no time.
@@ -17,7 +17,7 @@ BATCH_COMMANDS: Final = 1000
 BATCHES_MAX: Final = 3
 """Batches that are sent and have no replies yet."""
 
-WORD_BYTES_MAX: Final = 64 << 20
+ARGUMENT_BYTES_MAX: Final = 64 << 20
 """The node closes the connection if a key or a value is longer (`client.bulk_bytes_max`)."""
 
 SHOWN_MAX: Final = 10
@@ -54,8 +54,8 @@ class Target:
     def send(self, command: Command) -> None:
         """Send a command, with the next batch at the latest."""
         names = _bytes(command[0]), _bytes(command[1]) if len(command) > 1 else b""
-        if any(isinstance(word, bytes) and len(word) > WORD_BYTES_MAX for word in command):
-            self._note(*names, f"it has a value of more than {WORD_BYTES_MAX >> 20} MiB")
+        if any(isinstance(arg, bytes) and len(arg) > ARGUMENT_BYTES_MAX for arg in command):
+            self._note(*names, f"it has a value of more than {ARGUMENT_BYTES_MAX >> 20} MiB")
             return
         data = packed(command)
         self._batch.append(data)
@@ -94,5 +94,5 @@ class Target:
             self.examples.append(f"{name} {key[:50]!r}: {error}")
 
 
-def _bytes(word: bytes | int) -> bytes:
-    return word if isinstance(word, bytes) else b"%d" % word
+def _bytes(arg: bytes | int) -> bytes:
+    return arg if isinstance(arg, bytes) else b"%d" % arg

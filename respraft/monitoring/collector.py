@@ -133,8 +133,8 @@ class Collector:
     def _set_replica(self, state: ReplicaStatus) -> None:
         counters = self._server.replica.counters
         self._raise(metrics.PROPOSALS_COMMITTED, counters.own_batches)
-        self._raise(metrics.LEADER_TRANSFERS_BEGUN, state.handovers_begun)
-        self._raise(metrics.LEADER_TRANSFERS_DONE, state.handovers_done)
+        self._raise(metrics.LEADER_TRANSFERS_BEGUN, state.transfers_begun)
+        self._raise(metrics.LEADER_TRANSFERS_DONE, state.transfers_done)
         self._raise(metrics.COMMANDS_READ_STALE, counters.reads_stale)
         self._raise(metrics.PROPOSALS_REFUSED, state.refused_total)
         self._raise(metrics.PROPOSALS_LOST, state.lost_total)

@@ -1,2 +1,1 @@
-"""Networking that several packages share: TLS, listening sockets, a blocking Redis client, rate-limited
-warnings."""
+"""Networking that several packages share: TLS, listeners, a blocking Redis client, rate-limited logs."""

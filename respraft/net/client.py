@@ -1,4 +1,4 @@
-"""A connection of the command line to a Redis server: respraft, or Redis itself.
+"""The Redis client of the command line. It talks to respraft, or to Redis itself.
 
 It is blocking, and parses replies with hiredis. `parse_server` reads what operators type:
 
@@ -6,7 +6,7 @@ It is blocking, and parses replies with hiredis. `parse_server` reads what opera
     redis://[[user]:password@]host:port      rediss:// uses TLS
 
 The password can also come from a file, or from the environment variable REDISCLI_AUTH, as with redis-cli.
-Other users of the machine can see the arguments of a program.
+Other users of the host can see the arguments of a program.
 """
 
 import os
@@ -43,7 +43,7 @@ class ServerRefused(ServerFailed):
 
 
 class ServerStopped(ServerFailed):
-    """The machine answers, but no program listens at the address."""
+    """The host answers, but no program listens at the address."""
 
 
 class ServerError(Exception):
@@ -76,7 +76,7 @@ def parse_server(text: str, *, user: str = "", password_file: Path | None = None
     """Return the server that an operator has named.
 
     Args:
-        text: See the module's docstring.
+        text: `host:port`, or a `redis://` or `rediss://` URL.
         user: Empty: the default user.
         password_file: Contains only the password. None: the environment variable may have one.
 
@@ -104,9 +104,9 @@ def _password(file: Path | None) -> str:
     return os.environ.get(PASSWORD_VARIABLE, "") if file is None else read_secret("--password-file", file)
 
 
-def packed(words: Sequence[str | bytes | int]) -> bytes:
+def packed(args: Sequence[str | bytes | int]) -> bytes:
     """Return the bytes of a command."""
-    data: bytes = hiredis.pack_command(cast(Any, tuple(words)))
+    data: bytes = hiredis.pack_command(cast(Any, tuple(args)))
     return data
 
 
@@ -174,16 +174,16 @@ class Connection:
         """Close the connection."""
         self._socket.close()
 
-    def ask(self, words: Sequence[str | bytes | int]) -> Any:
+    def ask(self, args: Sequence[str | bytes | int]) -> Any:
         """Send a command and return its reply. An error is returned, and not raised."""
-        self.send(packed(words))
+        self.send(packed(args))
         return self.reply()
 
-    def demand(self, *words: str | bytes | int) -> Any:
+    def demand(self, *args: str | bytes | int) -> Any:
         """Send a command and return its reply. Raises ServerRefused if it is an error."""
-        reply = self.ask(words)
+        reply = self.ask(args)
         if isinstance(reply, ServerError):
-            raise ServerRefused(f"{self.server.address} refuses {words[0]!s}: {reply}")
+            raise ServerRefused(f"{self.server.address} refuses {args[0]!s}: {reply}")
         return reply
 
     def send(self, data: bytes | Iterable[bytes]) -> None:
@@ -204,9 +204,9 @@ class Connection:
                 return reply
             self._reader.feed(self.receive())
 
-    def send_words(self, *words: str | bytes | int) -> None:
+    def send_command(self, *args: str | bytes | int) -> None:
         """Send a command without waiting for a reply."""
-        self.send(packed(words))
+        self.send(packed(args))
 
     def receive(self, wait_s: float | None = None) -> bytes:
         """Wait for data and return it as it is. Return b"" if there is none after `wait_s`."""

@@ -1,7 +1,7 @@
 """Listen on the client port, and accept several connections in one pass of the event loop.
 
-In one pass, libuv accepts one connection for each listening handle. If the loop is busy, a pass takes 20 ms
-or more, and a client behind 300 others would wait for 6 s. Therefore several handles listen on the same
+In one pass, libuv accepts one connection for each listening handle. If the loop is busy, passes are long, and
+a client behind hundreds of others would wait for seconds. Therefore several handles listen on the same
 socket.
 """
 
@@ -15,15 +15,17 @@ from respraft.config import OFF, parse_address
 from respraft.net.tls import Certificates, TlsPort
 
 HANDLES: Final = 16
-"""Connections that are accepted in one pass. Each new connection wakes all handles, which takes 0.5 us for
-each handle."""
+"""Connections that are accepted in one pass. Each new connection wakes all handles, so more handles cost
+time.
+"""
 
 BACKLOG: Final = 1024
 """Maximum number of connections that wait to be accepted."""
 
 IDLE_S: Final = 300
-"""After so much time without data, the kernel asks whether the client's machine still has the connection. So
-a client that waits for ever is removed if its machine has failed. Redis has the same default."""
+"""TCP keepalive: seconds without data before the kernel probes the connection. So a blocked client is removed
+if its host has failed. Redis has the same default.
+"""
 
 NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
@@ -44,7 +46,7 @@ class Listener:
             port: 0 selects a free port.
 
         Raises:
-            OSError: The address is in use, or it does not belong to this machine.
+            OSError: The address is in use, or it does not belong to this host.
         """
         loop = asyncio.get_running_loop()
         servers = [await loop.create_server(accept, host, port, backlog=BACKLOG)]

@@ -54,24 +54,25 @@ class Certificates:
         self._clients = _serving(config, verify=config.verify_clients)
         self._peers = _serving(config, verify=True) if config.ca_file else self._clients
         self._outgoing = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # Nodes are found by their addresses, and any of them may answer. The authority vouches for them.
+        # Nodes are found by their addresses, and any of them may answer. The certificate authority (CA)
+        # vouches for them.
         self._outgoing.check_hostname = False
         _load(self._outgoing, config)
         if not config.ca_file:
             self._outgoing.verify_mode = ssl.CERT_NONE
 
     def for_clients(self) -> ssl.SSLContext:
-        """Return what serves clients."""
+        """Return the context for clients."""
         self._renew()
         return self._clients
 
     def for_peers(self) -> ssl.SSLContext:
-        """Return what serves other nodes: they must have a certificate."""
+        """Return the context for other nodes: they must have a certificate."""
         self._renew()
         return self._peers
 
     def outgoing(self) -> ssl.SSLContext:
-        """Return what connects to other nodes."""
+        """Return the context for connections to other nodes."""
         self._renew()
         return self._outgoing
 
@@ -108,7 +109,7 @@ class Outgoing:
         self._certificates = certificates
 
     def ways(self) -> list[ssl.SSLContext | None]:
-        """Return what to try, one after the other. None: without TLS."""
+        """Return the contexts to try, one after the other. None: without TLS."""
         if self._mode == OFF or self._certificates is None:
             return [None]
         context = self._certificates.outgoing()
@@ -171,7 +172,7 @@ async def open_port(
         refusal: What a client without TLS gets if the mode is REQUIRED.
 
     Raises:
-        OSError: The address is in use, or it does not belong to this machine.
+        OSError: The address is in use, or it does not belong to this host.
     """
     if context is None or mode == OFF:
         return await asyncio.get_running_loop().create_server(accept, host, port)
@@ -206,7 +207,7 @@ class TlsPort:
         self._warn = warn
         self._loop = asyncio.get_running_loop()
         self.sockets: list[socket.socket] = []
-        """Those that listen."""
+        """The listening sockets."""
         self._silent: dict[socket.socket, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -235,7 +236,7 @@ class TlsPort:
             task.cancel()
 
     async def wait_closed(self) -> None:
-        """Wait for nothing, as there is nothing left to do. `asyncio.Server` has this method."""
+        """Return at once. This method exists because `asyncio.Server` has it."""
 
     def _take(self, listening: socket.socket) -> None:
         for _ in range(ACCEPTED_AT_ONCE):

@@ -1,13 +1,13 @@
 """The driver: runs one replica. It carries out what the replica asks for, in a fixed order.
 
-One turn handles all input that one pass of the event loop has brought (`_turn`):
+A *turn* handles all input of one pass (iteration) of the event loop (`_turn`):
 
     replica.take_output()
       ├─ messages ──> peers (one write per connection and turn)
       └─ write    ──> disk ──(durable)──> persisted() ──> messages that had to wait for it, and the next turn
     replica.finish_turn()      applies committed entries, while disk and peers are busy
       ├─ answers  ──> clients
-      ├─ flush    ──> another thread ──(durable)──> flushed(), then the log is cut
+      ├─ flush    ──> another thread ──(durable)──> flushed(), then the log is compacted
       └─ snapshots ─> transfers to peers ──(ended)──> snapshot_ended()
 
 One log write is in progress at a time. Entries that arrive meanwhile go into the next write. If the disk is
@@ -161,7 +161,7 @@ class Driver:
     def submit(self, group: CommandGroup) -> Refusal | None:
         """Give a client's group of commands to the replica.
 
-        Schedules a turn, unless the replica is still gathering writes for a batch. Then a turn would do
+        Schedules a turn, unless the replica is still collecting writes for a batch. Then a turn would do
         nothing: with fifty clients, each pass of the loop brings the commands of a few of them.
         """
         replica = self._replica

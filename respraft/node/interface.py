@@ -142,7 +142,8 @@ class Clocks(Protocol):
 
 
 class SystemClocks(Clocks):
-    """The clocks of the operating system. The clock of uvloop is not used: it stands still during a turn."""
+    """The clocks of the operating system. The clock of uvloop is not used: it does not advance during a
+    turn."""
 
     monotonic_s = staticmethod(time.monotonic)
 
@@ -152,18 +153,18 @@ class SystemClocks(Clocks):
 
 
 class BusReceiver(Protocol):
-    """Gets what the servers of other nodes tell this one."""
+    """Receives the bus messages of other nodes."""
 
     def link_up(self, peer: NodeId) -> None:
-        """Notices can be sent to `peer` now."""
+        """Bus messages can be sent to `peer` now."""
         ...
 
     def link_down(self, peer: NodeId) -> None:
-        """The link has ended. Notices may be lost."""
+        """The link has ended. Bus messages may be lost."""
         ...
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
-        """Take a notice. Raises ValueError if it makes no sense."""
+        """Take a bus message. Raises ValueError if it is malformed."""
         ...
 
 
@@ -175,5 +176,5 @@ class EffectReceiver(Protocol):
         ...
 
     def on_effects_missed(self) -> None:
-        """Take note that effects are missing, so any key may have changed: a snapshot was installed."""
+        """Note that effects are missing, so any key may have changed: a snapshot was installed."""
         ...

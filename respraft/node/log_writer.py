@@ -1,8 +1,7 @@
 """Writes the log: on the event loop while the disk is fast, otherwise on a thread.
 
-Passing a write to a thread and its result back takes a dozen futex calls, two wake-ups and two changes of the
-interpreter's lock. That is 0.1 ms of processor time on each node, and it delays every batch by 0.15 to 0.25
-ms. If the disk syncs faster than that, it is better to let the loop wait for the disk.
+Passing a write to a thread and its result back takes a dozen futex calls, two wake-ups and two switches of
+the GIL. If the disk syncs faster than that, it is better to let the loop wait for the disk.
 
 The loop handles nothing else while it waits. So a write that takes longer than `AT_ONCE_S` sends the next
 write to the thread, two slow writes in a row send the next three, and so on up to `SKIP_MAX`. If the disk
@@ -62,7 +61,7 @@ class AtOnce:
         return True
 
     def took(self, seconds: float) -> None:
-        """Take note that the loop has waited for `seconds`."""
+        """Note that the loop has waited for `seconds`."""
         self._skips = 0 if seconds <= self._at_once_s else min(2 * self._skips + 1, SKIP_MAX)
         self._skip = self._skips
 

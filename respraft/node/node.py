@@ -32,7 +32,7 @@ from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
 from respraft.node.snapshots import StateThread
-from respraft.node.startup import bring_up, check_format
+from respraft.node.startup import check_format, start_replica
 from respraft.node.status_log import StatusLog
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.interface import Identity as PeerSelf
@@ -90,7 +90,7 @@ class ConsensusNode(Generic[M]):
         Args:
             config: This node's configuration. From the sections `client` and `http` the node uses only the
                 limits on commands in progress.
-            machine: Creates the machine on a store. The node opens and closes the store.
+            machine: Creates the state machine on a store. The node opens and closes the store.
             log_store: An open log, which the caller closes. None: the log in the data directory.
             failed: Called once, on the loop, after the node has stopped because of a storage error or an
                 unexpected error. The node then answers no more clients. None: such an error ends the process.
@@ -107,7 +107,7 @@ class ConsensusNode(Generic[M]):
         self.effects: EffectReceiver | None = None
         """Gets the effects of applied commands."""
         self.notices: BusReceiver | None = None
-        """Gets the notices of other nodes."""
+        """Gets the bus messages of other nodes."""
         self.watch: Callable[[], None] | None = None
         """Called every `WATCH_S`. It must take the samples of replica and driver, or they are dropped."""
         self.arithmetic = 0
@@ -134,7 +134,7 @@ class ConsensusNode(Generic[M]):
             self._store: StateStore = self._open_state(self.log_store.state_number())
             opened.callback(self._close_state)
             self.machine = machine(self._store)
-            self.replica = bring_up(config, self.log_store, self.machine)
+            self.replica = start_replica(config, self.log_store, self.machine)
             self._states.clean(self.log_store.state_number())
             self._opened = opened.pop_all()
 
@@ -209,8 +209,9 @@ class ConsensusNode(Generic[M]):
         self.replica.ask_for_transfer(to, client)
 
     async def hand_over(self, to: NodeId = NOBODY) -> None:
-        """If this node leads, transfer leadership to `to`, or to the best voter (NOBODY). Wait until this
-        succeeds or fails."""
+        """If this node leads, transfer leadership to `to` or the best voter (NOBODY), and wait for the
+        result.
+        """
         end = _EndOfTransfer()
         with contextlib.suppress(NotLeader, TransferRefused):
             self.transfer_leadership(to, end)
@@ -326,17 +327,17 @@ class ConsensusNode(Generic[M]):
             self.replica.peer_gone(peer)
 
     def notify(self, to: NodeId, data: bytes) -> None:
-        """Send a notice to the server of another node. It may be lost."""
+        """Send a bus message to the server of another node. It may be lost."""
         self.network.send(to, BusMessage(self.node_id, data))
         self.network.flush()
 
     # -- Private -------------------------------------------------------------------------------------
 
-    def _take_bus_message(self, sender: NodeId, incarnation: int, notice: BusMessage) -> None:
-        if self.notices is None or not self.replica.membership.heeds(sender, incarnation, notice):
+    def _take_bus_message(self, sender: NodeId, incarnation: int, message: BusMessage) -> None:
+        if self.notices is None or not self.replica.membership.heeds(sender, incarnation, message):
             return
         try:
-            self.notices.on_bus_message(sender, notice.data)
+            self.notices.on_bus_message(sender, message.data)
         except ValueError as error:
             raise PeerProtocolError(f"node {sender} has sent an invalid notice: {error}") from error
 

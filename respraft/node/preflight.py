@@ -71,7 +71,7 @@ def check_certificates(config: Config) -> None:
 
 
 def exposures(config: Config) -> list[str]:
-    """Return warnings about ports that other machines can use without a password."""
+    """Return warnings about ports that other hosts can use without a password."""
     found = []
     if is_exposed(config.client.listen) and not config.client.requirepass:
         others = (

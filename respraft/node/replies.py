@@ -1,4 +1,4 @@
-"""Give answers to those who have sent the commands."""
+"""Delivers answers to the clients that sent the commands."""
 
 import logging
 from collections.abc import Iterable

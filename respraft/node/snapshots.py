@@ -43,14 +43,6 @@ from respraft.storage.state_directory import StateDirectories, remove_state
 from respraft.storage.state_files import ArrivingState, StateFiles
 from respraft.storage.state_interface import StateStore
 
-# How long a leader waits until a peer has installed a snapshot that has arrived there.
-#
-# A peer reports to the core that it has installed the snapshot. When the core asks for a later entry, the
-# peer answers where its log ends. These reports can get lost: the message can be dropped, it can name a
-# snapshot that the leader's log no longer reaches back to, it can be from an earlier term, or the peer can
-# crash. The peer gets no log entries while the leader waits, so every wait has a time limit.
-
-
 INSTALL_S: Final = 30.0
 """How long a peer may take to install a snapshot. Then the leader checks what the peer needs."""
 
@@ -59,8 +51,23 @@ UNSURE_S: Final = 1.0
 snapshot. After an election, it may have reported to the previous leader."""
 
 
-class Installing:
-    """The wait for one peer."""
+RETRY_S: Final = 1.0
+"""Pause after a failed transfer, before the peer can get another snapshot."""
+
+INSTALL_LOOK_S: Final = 0.02
+"""How often the node checks whether a peer has installed its snapshot."""
+
+_log: Final = logging.getLogger("respraft.node")
+
+
+class InstallWait:
+    """A leader's wait until one peer has installed a snapshot that has arrived there.
+
+    The peer reports to the core that it has installed the snapshot, or where its log ends. The report can get
+    lost: the message can be dropped, name a snapshot that the leader's log does not reach back to, or be from
+    an earlier term, and the peer can crash. The peer gets no entries meanwhile, so every wait has a time
+    limit.
+    """
 
     def __init__(self, peer: NodeId, index: Index, raft: RaftStatus, links: int, now_s: float) -> None:
         """Begin to wait.
@@ -100,15 +107,6 @@ class Installing:
         ]
 
 
-RETRY_S: Final = 1.0
-"""Pause after a failed transfer, before the peer can get another snapshot."""
-
-INSTALL_LOOK_S: Final = 0.02
-"""How often the node checks whether a peer has installed its snapshot."""
-
-_log: Final = logging.getLogger("respraft.node")
-
-
 class StateCounters(msgspec.Struct):
     """Totals since the start of the process, for metrics."""
 
@@ -129,7 +127,7 @@ class _Snapshot:
 
 
 class StateThread(States, SnapshotOwner):
-    """Create it on the event loop."""
+    """Implements `States` with one thread for the disk. Create it on the event loop."""
 
     def __init__(
         self,
@@ -149,7 +147,7 @@ class StateThread(States, SnapshotOwner):
         Args:
             node_id: This node.
             replica: For its status only. The driver passes on everything that the replica must know.
-            machine: The machine of the replica.
+            machine: The state machine of the replica.
             store: The current state.
             number: The number of its directory, as the log has it.
             directories: Where the states are.
@@ -206,7 +204,7 @@ class StateThread(States, SnapshotOwner):
         return taken
 
     def when_flushed(self, done: Callable[[], None]) -> None:
-        """Call `done` after the next flush that begins, when the log was cut."""
+        """Call `done` after the next flush that begins, when the log was compacted."""
         self._after_flush.append(done)
 
     def adopt(self, node_id: NodeId) -> None:
@@ -251,7 +249,7 @@ class StateThread(States, SnapshotOwner):
             self._thread.submit(store.close)
         await self._loop.run_in_executor(None, self._thread.shutdown)
 
-    # -- driver.States -------------------------------------------------------------------------------
+    # -- States --------------------------------------------------------------------------------------
 
     def start(self, owner: StatesOwner) -> None:
         self._owner = owner
@@ -340,8 +338,7 @@ class StateThread(States, SnapshotOwner):
             owner.snapshot_ended(peer)
 
     def _snapshot_to_send(self) -> "_Snapshot":
-        """Return the snapshot that is being sent to other peers, if the log still reaches back to it.
-        Otherwise take a new one."""
+        """Return the snapshot that other peers are being sent if the log reaches back to it, or a new one."""
         status, snapshot = self._replica.status(), self._shared
         if snapshot is None or snapshot.index + 1 < status.raft.first_index:
             index = status.applied_index
@@ -361,11 +358,11 @@ class StateThread(States, SnapshotOwner):
         taken.cancel()
 
     async def _until_installed(self, peer: NodeId, index: Index) -> None:
-        """Wait until the peer has installed the snapshot, or until it may never do so (`snapshots.py`)."""
+        """Wait until the peer has installed the snapshot, or until it may never do so."""
         network = self.network
         assert network is not None, "the transfer has used it"
         raft, links = self._replica.status().raft, network.links_to(peer)
-        installing = Installing(peer, index, raft, links, time.monotonic())
+        installing = InstallWait(peer, index, raft, links, time.monotonic())
         over = False
         while not over:
             await asyncio.sleep(INSTALL_LOOK_S)
@@ -419,7 +416,7 @@ class StateThread(States, SnapshotOwner):
         """Make a checkpoint. Raises OSError, and StorageFailed if `die` returns."""
         path = self._directories.new_checkpoint()
         try:
-            flush()  # Before the checkpoint, which would flush with the interpreter locked.
+            flush()  # Before the checkpoint, which would flush while holding the GIL.
             store.checkpoint(path)
         except StorageFailed:
             self._die()

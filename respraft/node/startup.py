@@ -90,7 +90,7 @@ def _converts_at_start(store: StateStore, log_store: LogStore, *, has_format: bo
     return alone or untouched
 
 
-def bring_up(config: Config, log_store: LogStore, machine: Machine) -> Replica:
+def start_replica(config: Config, log_store: LogStore, machine: Machine) -> Replica:
     """Create the replica that continues from `log_store` and the state of `machine`.
 
     Raises:

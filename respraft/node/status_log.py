@@ -1,7 +1,7 @@
 """Logs who leads the cluster, who its members are, and when its feature level rises.
 
 There is one line for each change. While the node cannot serve clients, the reason is logged, and repeated
-every minute. The announcer compares samples of the node's status, so it can miss an election between two
+every minute. `StatusLog` compares samples of the node's status, so it can miss an election between two
 samples.
 """
 
@@ -26,7 +26,7 @@ class StatusLog:
     """Compares each status of a node with the previous one, and logs the differences."""
 
     def __init__(self, config: Config, *, clock: Callable[[], float]) -> None:
-        """Create an announcer that has logged nothing yet.
+        """Begin with nothing logged.
 
         Args:
             config: Has the listed members and the election timeout.
@@ -90,8 +90,7 @@ class StatusLog:
         )
 
     def _log_members(self, configuration: Configuration | None) -> None:
-        """Log the members if they have changed. The first members are not logged: they are in the
-        configuration file of every node."""
+        """Log the members if they have changed. The first ones are in every node's configuration file."""
         known, self._members = self._members, configuration
         if known is not None and configuration is not None and known != configuration:
             _log.info("%s", _members_text(configuration))

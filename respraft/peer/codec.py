@@ -3,8 +3,8 @@
     length u32 | crc32 u32 | kind u8 | group u32 | body          (little-endian)
 
 `length` counts the bytes of kind, group and body. `crc32` (as in zlib) covers the same bytes. `group` is the
-Raft group, which is always 0 for now. If `length` is over the limit, the connection is closed before the body
-is read.
+Raft group, which is always 0. If `length` is over the limit, the connection is closed before the body is
+read.
 
     kind
     1 HANDSHAKE   a message of `handshake.py`
@@ -116,8 +116,7 @@ class FrameReader:
 
         Raises:
             PeerProtocolError: A frame is too long, too short, for another group, or its CRC is wrong. The
-            frames
-                before it are lost as well, and the reader cannot be used any more.
+                frames before it are lost as well, and the reader cannot be used any more.
         """
         frames: list[Frame] = []
         view = memoryview(data)

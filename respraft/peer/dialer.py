@@ -2,8 +2,8 @@
 
 The pause before the next attempt:
 
-* No pause after the loss of a link that was up for a while. If the peer's process has ended, its machine
-  refuses the connection at once. So the owner knows it (`on_dial_refused`) before a heartbeat is missing.
+* No pause after the loss of a link that was up for a while. If the peer's process has ended, its host refuses
+  the connection at once. So the owner knows it (`on_dial_refused`) before a heartbeat is missing.
 * After a failed attempt, or the loss of a link soon after it came up: twice the previous pause, from
   `_PAUSE_MS_MIN` to `reconnect_ms_max`, times a random factor, so that nodes do not dial at the same moments.
 * No pause if there is a sign that the peer has changed (`hasten`), or if this node has closed the link to
@@ -102,7 +102,7 @@ class Dialer(Generic[M]):
         self._redial: asyncio.TimerHandle | None = None
         self._outdated: SendingLink[M] | None = None  # A link to close as soon as it is up (`renew`).
         self.port_closed = False
-        """At the last attempt, the machine answered that nothing listens at the address."""
+        """At the last attempt, the host answered that nothing listens at the address."""
         self._stopped = False
         self._silent = False  # The receiver gets no more events.
 

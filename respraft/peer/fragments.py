@@ -26,8 +26,9 @@ from typing import Final
 from respraft.peer.codec import FRAGMENT, MESSAGE, Buffer, PeerProtocolError, encode_frame, encode_frame_head
 
 SMALL_BYTES_MAX: Final = 16 << 10
-"""Longest body of a small message. Only batches and appends with entries are longer. At 1 Gbit/s such a
-message takes 0.13 ms. If `fragment_bytes` is lower, it is the limit instead."""
+"""Longest body of a small message. Only batches and appends with entries are longer. If `fragment_bytes` is
+lower, it is the limit instead.
+"""
 
 _FRAGMENT_PREFIX: Final = struct.Struct("<IB")
 _NUMBER_MODULUS: Final = 1 << 32

@@ -25,18 +25,19 @@ id. Both sides recognise it by its first message, and refuse it with the instruc
     HMAC-SHA256(secret, role | Hello | Challenge | what the side says with it)
 
 over the encoded messages, compared in constant time. `role` differs between the sides, so a digest of one
-side cannot be sent back as the digest of the other side. The dialer proves first, so a stranger who connects
-gets no digest from which it could guess the secret. A digest is quick to compute, so the secret must be long
-and random. Without a secret both digests are empty. While operators replace the secret, nodes have the old
-one and the new one. They send a digest for each, and one common secret is enough. The proof covers the
-handshake only. Without TLS, later messages are neither encrypted nor signed, so the secret does not stop an
-attacker who can change network traffic.
+side cannot be sent back as the digest of the other side. The dialer proves first, so an unknown peer that
+connects gets no digest from which it could guess the secret. A digest is quick to compute, so the secret must
+be long and random. Without a secret both digests are empty. While operators replace the secret, nodes have
+the old one and the new one. They send a digest for each, and one common secret is enough. The proof covers
+the handshake only. Without TLS, later messages are neither encrypted nor signed, so the secret does not stop
+an attacker who can change network traffic.
 
 **Refusals.** Each side checks the secret, then the cluster id, then the node id, and then asks its
 `Gatekeeper`. The side that refuses logs the reason. It sends the reason only to a *trusted* peer: one that
 has proved the secret or, in a cluster without a secret, one that knows the origin of this cluster
-(`Introduction.origin`). A stranger gets a code word and learns nothing about the cluster. The acceptor's
-refusal has a digest too, so that only a node with the secret can tell another node that it was removed.
+(`Introduction.origin`). An unknown peer gets an error code and learns nothing about the cluster. The
+acceptor's refusal has a digest too, so that only a node with the secret can tell another node that it was
+removed.
 
 This module does no I/O. Random nonces are passed to the constructors. Invalid bytes from the peer raise
 `PeerProtocolError` and nothing else.
@@ -60,9 +61,9 @@ PROTOCOL_VERSION: Final = 1
 MAGIC: Final = b"respraft"
 NONCE_BYTES: Final = 32
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096
-"""Longest frame of a handshake. It limits the memory that a stranger can use."""
+"""Longest frame of a handshake. It limits the memory that an unknown peer can use."""
 
-# Code words of refusals. Programs use them, so they never change. The texts are for people.
+# Error codes of refusals. Programs use them, so they never change. The texts are for people.
 WRONG_VERSION: Final = "VERSION"
 WRONG_CLUSTER: Final = "CLUSTER"
 WRONG_NODE: Final = "NODE"
@@ -99,7 +100,7 @@ _STOP_ALL: Final = (
     "each, and start them again"
 )
 _NO_TEXT: Final = "the reason is in the log of the other node"
-"""The refused side logs this when it gets a code word without a text."""
+"""The refused side logs this when it gets an error code without a text."""
 
 
 class Hello(msgspec.Struct, tag=1, array_like=True, frozen=True):
@@ -155,7 +156,7 @@ _CODEC: Final[Codec[Hello | Challenge | Proof | Welcome | Refused]] = Codec(
 _INTRODUCTION: Final[Codec[Introduction]] = Codec(Introduction)
 
 _FIRST_INTRODUCTION_FIELDS: Final = 9
-"""An Introduction of the first release has so many fields. All later releases send more."""
+"""An Introduction of the first release has this many fields. All later releases send more."""
 _FIRST_HELLO: Final = msgspec.msgpack.Decoder(tuple[int, list[Any], int, bytes, int])
 _FIRST_ANSWERS: Final = (
     msgspec.msgpack.Decoder(tuple[Literal[2], int, bytes]),
@@ -314,7 +315,7 @@ class Dialing(Handshake):
         raise PeerProtocolError(f"unexpected {type(message).__name__}")
 
     def _on_refused(self, refused: Refused) -> Refusal:
-        """Use the text if the acceptor has proved the secret. Otherwise use only the code word."""
+        """Use the text if the acceptor has proved the secret. Otherwise use only the error code."""
         expected = self._digest(_REFUSER, self._hello, self._challenge, _said_in(refused))
         if _agree(refused.digest, expected):
             return _refusal_of(refused)
@@ -458,7 +459,7 @@ def _version_text(peer: str, version: int, own: NodeId) -> str:
 
 
 def code_of(objection: Objection) -> str:
-    """Return the code word for an objection of the gatekeeper."""
+    """Return the error code for an objection of the gatekeeper."""
     if objection.older_copy:
         return OLDER_COPY
     return REMOVED if objection.removed else NOT_WELCOME
@@ -500,8 +501,8 @@ def _said_in(refused: Refused) -> bytes:
 
 
 def _refusal_of(refused: Refused) -> Refusal:
-    # The text goes into this node's log, and the peer may be a stranger. So remove line breaks and control
-    # characters.
+    # The text goes into this node's log, and the peer may be unauthenticated. So remove line breaks and
+    # control characters.
     text = "".join(character if character.isprintable() else "?" for character in refused.text)
     text = text[:_TEXT_CHARACTERS_MAX] or _TEXT_OF_CODE.get(refused.code, _NO_TEXT)
     return Refusal(refused.code, text, by_peer=True)

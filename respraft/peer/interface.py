@@ -126,7 +126,7 @@ class Receiver(Protocol[M_contra]):
     def on_link_down(self, peer: NodeId, *, by_peer: bool) -> None:
         """The link to `peer` is down.
 
-        The network is dialling again already. If the peer's machine refuses the connection, `on_dial_refused`
+        The network is dialling again already. If the peer's host refuses the connection, `on_dial_refused`
         follows within one round trip.
 
         Args:
@@ -164,7 +164,7 @@ class PeerStatus:
     dial_errors: int
     dial_oks: int
     port_closed: bool
-    """At the last attempt, the machine of the peer answered that nothing listens at the address."""
+    """At the last attempt, the host of the peer answered that nothing listens at the address."""
     last_connect_age_s: float
     """Seconds since the sending link last came up; -1.0: never."""
     refusal: str

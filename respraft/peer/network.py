@@ -122,7 +122,7 @@ class PeerNetwork(Generic[M]):
             else None
         )
         self._peers: dict[NodeId, _Peer[M]] = {}
-        self._strangers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
+        self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
         self._server: asyncio.Server | TlsPort | None = None
         self._closed = False
 
@@ -232,7 +232,7 @@ class PeerNetwork(Generic[M]):
     def ended_by_peer(self, peer: NodeId) -> bool:
         """Return whether there were links in both directions, and the peer has closed both.
 
-        If its machine then refuses a connection (`Receiver.on_dial_refused`), the peer's process has ended.
+        If its host then refuses a connection (`Receiver.on_dial_refused`), the peer's process has ended.
         """
         known = self._peers.get(peer)
         if known is None or known.receiving is not None or not known.receiving_ended_by_peer:
@@ -257,7 +257,7 @@ class PeerNetwork(Generic[M]):
             await self._snapshots.close()
         if self._server is not None:
             self._server.close()
-        links = list(self._strangers)
+        links = list(self._unknown_peers)
         links += [peer.receiving for peer in self._peers.values() if peer.receiving is not None]
         for link in links:
             link.end("this node is stopping")
@@ -272,7 +272,7 @@ class PeerNetwork(Generic[M]):
         """A peer has dialled this node. Its previous link, if there is one, is closed."""
         assert link.peer is not None
         node_id = link.peer.node_id
-        del self._strangers[link]
+        del self._unknown_peers[link]
         if link.purpose == FOR_SNAPSHOT:
             self._serve_snapshot(link)
             return
@@ -291,11 +291,11 @@ class PeerNetwork(Generic[M]):
 
     def link_lost(self, link: ReceivingLink[M]) -> None:
         """A link from a peer has ended, or an accepted connection has not completed its handshake."""
-        self._strangers.pop(link, None)
+        self._unknown_peers.pop(link, None)
         if self._closed:
             return
         if link.peer is None:
-            self._log_stranger(link)
+            self._log_unknown_peer(link)
             return
         node_id = link.peer.node_id
         _LOG.debug(f"the link from node {node_id} at {link.remote} is down: {link.reason}")
@@ -386,11 +386,11 @@ class PeerNetwork(Generic[M]):
             codec=self._codec,
             deliver=self._receiver.on_message,
         )
-        self._strangers[link] = None
-        if len(self._strangers) > UNKNOWN_PEERS_MAX:
+        self._unknown_peers[link] = None
+        if len(self._unknown_peers) > UNKNOWN_PEERS_MAX:
             # Close the oldest one: the handshake of a peer takes milliseconds, so it is probably not a peer.
-            oldest = next(iter(self._strangers))
-            del self._strangers[oldest]
+            oldest = next(iter(self._unknown_peers))
+            del self._unknown_peers[oldest]
             oldest.end(f"more than {UNKNOWN_PEERS_MAX} connections are in their handshake")
         return link
 
@@ -411,7 +411,7 @@ class PeerNetwork(Generic[M]):
             arithmetic=self._identity.arithmetic,
         )
 
-    def _log_stranger(self, link: ReceivingLink[M]) -> None:
+    def _log_unknown_peer(self, link: ReceivingLink[M]) -> None:
         if link.refusal is not None:
             self._limited_log.warn(f"refused a node at {link.remote}: {link.reason}")
         else:

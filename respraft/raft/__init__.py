@@ -44,17 +44,17 @@ hears no majority for an election timeout steps down.
 heartbeat, to elect no other leader for a while. Leases rely on clocks that run at about the same speed.
 
 **Failover.** If a follower knows that its leader's process has ended, it does not wait for its election
-timeout (`election.py`). A leader that shuts down hands leadership over (`transfer.py`): it takes no proposals
+timeout (`election.py`). A leader that shuts down transfers leadership (`transfer.py`): it takes no proposals
 until its successor has the whole log, and then tells the successor to start an election.
 
-**Time.** Each entry carries a time stamp of the leader. These stamps never decrease and never jump, also when
-the leader changes (`clock.py`).
+**Time.** Each entry carries a timestamp of the leader. These timestamps never decrease and never jump, also
+when the leader changes (`clock.py`).
 
-**Compaction.** The node removes old entries from its log when its state on disk contains them. The log keeps
-the index, term and time of the last removed entry: this is the base of the log (`log.py`). A follower that
-needs removed entries gets a snapshot (`progress.py`). A snapshot contains only committed entries, so a node
-may install it whoever leads now. A node keeps its own log if that log already contains the last entry of the
-snapshot (`follower.install_snapshot`).
+**Log compaction.** The node removes old entries from its log when its state on disk contains them. The log
+keeps the index, term and time of the last removed entry: this is the base of the log (`log.py`). A follower
+that needs removed entries gets a snapshot (`progress.py`). A snapshot contains only committed entries, so a
+node may install it whoever leads now. A node keeps its own log if that log already contains the last entry of
+the snapshot (`follower.install_snapshot`).
 
 **Membership.** The newest configuration in the log says who the members and voters are, even before it is
 committed (`configuration.py`). A node with an empty log has no configuration. It votes and accepts entries,
@@ -74,7 +74,7 @@ Read the modules in this order: `message`, `ready`, `log`, `state`, `follower`, 
 * It does not protect against members that lie. `violations.py` refuses messages that no correct node sends,
   but a voter that forges entries or votes can break the cluster.
 * It does not detect a disk that has lost confirmed entries. `replica/` refuses nodes whose disk is empty or
-  an older copy, where it can tell. Such a machine must join again as a new member.
+  an older copy, where it can tell. Such a host must join again as a new member.
 * It allows one membership change at a time, and has no voters without data (witnesses) and no preferred
   leaders.
 

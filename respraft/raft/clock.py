@@ -1,6 +1,6 @@
-"""The log's time: the time stamps that the leader puts on entries.
+"""The log's time: the timestamps that the leader puts on entries.
 
-Everything in the state that depends on time, such as the deadline of a key, uses these stamps and never a
+Everything in the state that depends on time, such as the expire time of a key, uses these stamps and never a
 node's own clock. So all nodes agree. The stamps have these properties:
 
 * They never decrease and never jump, also when the leader changes.
@@ -33,8 +33,9 @@ SPEED_MAX: Final = 1.1
 
 CORRECTION_MS: Final = 2_000_000.0
 """Correction of large errors: the speed changes by the error divided by this value. So an error of 2 s
-changes it by 0.1 %. The correction is slow on purpose. At the full speed of 110 %, a deadline in 200 ms would
-come 18 ms early as long as the error lasts."""
+changes it by 0.1 %. The correction is slow on purpose. At the full speed of 110 %, a TTL of 200 ms would end
+18 ms early as long as the error lasts.
+"""
 
 SMALL_CORRECTION_MS: Final = 20_000.0
 SMALL_CORRECTION_MAX: Final = 0.0005
@@ -110,7 +111,7 @@ class LogClock:
         """Note that this process was paused. Messages that arrive before the next tick may be old.
 
         The monotonic clock went on during the pause. If this node took an old heartbeat for a new one and
-        told a candidate so, the log's time would stand still for as long as the pause was.
+        told a candidate so, the log's time would stall for as long as the pause was.
         """
         self._input_waited = True
 
@@ -153,7 +154,7 @@ class LogClock:
         self._offsets.clear()
 
     def keep_voters(self, voters: Container[NodeId]) -> None:
-        """Forget the wall clocks of nodes that are no voters any more."""
+        """Forget the wall clocks of nodes that have lost their vote."""
         self._offsets = {voter: offset for voter, offset in self._offsets.items() if voter in voters}
 
     def lead(self, last_time_ms: int) -> None:

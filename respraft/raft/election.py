@@ -186,23 +186,21 @@ def _ask_voters(state: RaftState) -> None:
 
 def _count(state: RaftState, voter: NodeId, *, granted: bool) -> None:
     """Note one answer, and end the pre-vote or election if it is decided."""
-    electorate, votes = state.electorate, state.votes_received
+    quorum, votes = state.quorum, state.votes_received
     votes[voter] = granted
     supporters = [each for each, yes in votes.items() if yes]
-    possible = [each for each in electorate.voters if votes.get(each, True)]
-    if electorate.has_quorum(supporters):
+    possible = [each for each in quorum.voters if votes.get(each, True)]
+    if quorum.has_quorum(supporters):
         if state.role is Role.PRE_CANDIDATE:
             _start_election(state, transfer=False)
         else:
             leader.become_leader(state)
-    elif not electorate.has_quorum(possible):
+    elif not quorum.has_quorum(possible):
         # Too many voters refused: another node has a better log, or a leader is alive.
         state.become_follower(state.term, NOBODY)
 
 
 def _not_answered(state: RaftState) -> list[NodeId]:
     return [
-        voter
-        for voter in state.electorate.voters
-        if voter != state.node_id and voter not in state.votes_received
+        voter for voter in state.quorum.voters if voter != state.node_id and voter not in state.votes_received
     ]

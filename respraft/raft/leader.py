@@ -6,7 +6,7 @@ arrived, a peer gets at most one append and one heartbeat.
 **The fast majority.** A commit or a read needs answers from a majority, not from all voters. With each tick
 the leader chooses the voters that answer fastest, just enough for a majority together with itself. Until the
 next tick only these voters get each append at once, and only they are asked for the echoes that reads wait
-for. The other peers get one append per tick, with all entries that have gathered. This saves them most
+for. The other peers get one append per tick, with all entries that have accumulated. This saves them most
 messages, log writes and turns. If a voter of the fast majority hangs, the next tick sends everything to the
 other voters, too, and chooses a new fast majority.
 
@@ -39,7 +39,7 @@ ECHO_TIMEOUT_FACTOR: Final = 3
 GATHERED_MAX: Final = 64
 """A peer that lacks more entries than this gets them at once, so that a long log is sent at full speed."""
 
-NOTICE_BYTES: Final = 32 << 10
+LARGE_ENTRY_BYTES: Final = 32 << 10
 """For an entry of this size, applying takes a peer longer than the extra message that reports the commit."""
 
 
@@ -65,7 +65,7 @@ def become_leader(state: RaftState) -> None:
 def append(state: RaftState, payload: bytes) -> Index:
     """Append an entry with the log's time. Return its index."""
     index = state.append_own(KIND_NORMAL, payload)
-    if state.log.size_of(payload) >= NOTICE_BYTES:
+    if state.log.size_of(payload) >= LARGE_ENTRY_BYTES:
         state.large_index = index
     return index
 
@@ -78,7 +78,7 @@ def tick(state: RaftState) -> None:
     """
     oldest_tick = state.ticks - state.election_ticks
     alive = [peer_id for peer_id, peer in state.peers.items() if peer.heard_tick > oldest_tick]
-    if not state.electorate.has_quorum([state.node_id, *alive]):
+    if not state.quorum.has_quorum([state.node_id, *alive]):
         state.become_follower(state.term, NOBODY)
         return
     _choose_fast_majority(state)
@@ -122,7 +122,7 @@ def on_heartbeat_response(state: RaftState, response: HeartbeatResponse) -> None
         return
     peer.heard(state.ticks)
     peer.answered_heartbeat(state.ticks, state.heartbeat_ticks)
-    if response.sender in state.electorate.voters:
+    if response.sender in state.quorum.voters:
         state.clock.hear(response.sender, response.wall_ms)
     peer.echoes.answered(response.round, state.clock.monotonic_ms)
     if response.round > peer.acked_round:
@@ -139,7 +139,7 @@ def on_read_index_request(state: RaftState, request: ReadIndexRequest) -> None:
     if state.role is not Role.LEADER:
         state.answer_read(request.sender, request.token, 0)
         return
-    if _is_proven(state) and state.electorate.has_quorum((state.node_id, request.sender)):
+    if _is_proven(state) and state.quorum.has_quorum((state.node_id, request.sender)):
         _let_read(state, request.sender, request.token, state.log.commit_index)
     else:
         state.reads.add(request.sender, request.token)
@@ -196,19 +196,19 @@ def advance_commit(state: RaftState) -> None:
     log = state.log
     match = {peer_id: peer.match_index for peer_id, peer in state.peers.items()}
     match[state.node_id] = log.stable_index
-    index = state.electorate.committed_index(match)
+    index = state.quorum.committed_index(match)
     if index > log.commit_index and log.term(index) == state.term:
         state.commit_to(index)
 
 
 def has_output(state: RaftState) -> bool:
     """Whether `prepare_output` has work that must not wait for the next tick."""
-    electorate = state.electorate
+    quorum = state.quorum
     if (
         state.reads.waiting
         or state.transfer is not None
-        or not electorate.settled
-        or state.node_id not in electorate.voters
+        or not quorum.settled
+        or state.node_id not in quorum.voters
     ):
         return True
     due = [peer for peer in state.peers.values() if _is_due(state, peer)]
@@ -218,10 +218,10 @@ def has_output(state: RaftState) -> bool:
 def prepare_output(state: RaftState) -> bool:
     """Queue the heartbeats and appends of this turn. Return whether a limit left entries to send.
 
-    A leader that was removed from the cluster first tells its peers that this is committed. Then it hands
-    over.
+    A leader that was removed from the cluster first tells its peers that this is committed. Then it transfers
+    leadership.
     """
-    if not state.electorate.settled:
+    if not state.quorum.settled:
         membership.advance(state)
     commit_index = state.log.commit_index
     proven = _is_proven(state)
@@ -233,7 +233,7 @@ def prepare_output(state: RaftState) -> bool:
     more = False
     for peer_id, peer in state.peers.items():
         more |= _replicate(state, peer_id, peer)
-    if not more and state.node_id not in state.electorate.voters:
+    if not more and state.node_id not in state.quorum.voters:
         membership.resign_if_removed(state)
     if state.transfer is not None:
         transfer.proceed(state)
@@ -271,15 +271,15 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
 
 def _choose_fast_majority(state: RaftState) -> None:
     """Choose the voters that answer fastest, just enough for a majority together with this node."""
-    electorate, now_ms = state.electorate, state.clock.monotonic_ms
+    quorum, now_ms = state.quorum, state.clock.monotonic_ms
     voters = [
         (peer.link_ended, peer.answer_ms(now_ms), peer_id)
         for peer_id, peer in state.peers.items()
-        if peer_id in electorate.voters
+        if peer_id in quorum.voters
     ]
     majority = [state.node_id]
     for _, _, peer_id in sorted(voters):
-        if electorate.has_quorum(majority):
+        if quorum.has_quorum(majority):
             break
         majority.append(peer_id)
     for peer_id, peer in state.peers.items():
@@ -292,7 +292,7 @@ def _confirm_reads(state: RaftState) -> None:
         return
     acked = {peer_id: peer.acked_round for peer_id, peer in state.peers.items()}
     acked[state.node_id] = reads.round
-    echoed = state.electorate.committed_index(acked)
+    echoed = state.quorum.committed_index(acked)
     state.lease.echoed(echoed)
     for (asker, token), index in reads.confirm(echoed):
         _let_read(state, asker, token, index)
@@ -309,20 +309,20 @@ def _let_read(state: RaftState, asker: NodeId, token: object, index: Index) -> N
     expect_commit(state, asker, index)
 
 
-def _notice_due(state: RaftState, peer: Progress, base_index: Index) -> bool:
+def _commit_report_due(state: RaftState, peer: Progress, base_index: Index) -> bool:
     """Whether to send an empty append that only reports a commit, because no entries are due.
 
-    By default every commit is reported at once. If the driver calls `expect_commit` (`notices_at_once` is
-    False), only peers with waiting clients are told at once. The others usually learn it from the next
-    entries, or after one tick. A separate message would cost both sides more than it helps. A large entry is
-    always reported at once. So the peers apply it while the leader does, and it does not delay their next
-    write.
+    By default every commit is reported at once. If the driver calls `expect_commit`
+    (`reports_commits_at_once` is False), only peers with waiting clients are told at once. The others usually
+    learn it from the next entries, or after one tick. A separate message would cost both sides more than it
+    helps. A large entry is always reported at once. So the peers apply it while the leader does, and it does
+    not delay their next write.
     """
     told, known = peer.sent_commit, min(state.log.commit_index, base_index)
     if told >= known:
         return False
     return (
-        state.notices_at_once
+        state.reports_commits_at_once
         or told < peer.awaited_commit
         or state.ticks > peer.sent_tick
         or told < state.large_index <= known
@@ -339,7 +339,7 @@ def _is_due(state: RaftState, peer: Progress) -> bool:
         peer.probing
         or peer.check_due
         or (_takes_entries(state, peer) and not _may_gather(state, peer))
-        or _notice_due(state, peer, peer.next_index - 1)
+        or _commit_report_due(state, peer, peer.next_index - 1)
     )
 
 
@@ -347,7 +347,7 @@ def _may_gather(state: RaftState, peer: Progress) -> bool:
     """Whether the entries for this peer may wait for the next tick, because nobody waits for its answer."""
     return not (
         peer.in_fast_majority
-        or state.notices_at_once
+        or state.reports_commits_at_once
         or state.ticks > peer.sent_tick
         or peer.sent_commit < peer.awaited_commit
         or peer.next_index <= state.large_index

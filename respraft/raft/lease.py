@@ -10,9 +10,9 @@ client. Reads may run at once.
 
 **The assumption.** No node's monotonic clock runs faster than another's by more than `CLOCK_DRIFT_MAX`, and
 no clock stops while others run. This is why leases are optional (`raft.read_mode = "lease"`), and reads use
-rounds by default. Clocks of real machines differ by less than a thousandth. But the clock of a virtual
-machine may stop while the machine is suspended or moved to another host. Its node could then return old data.
-A process that is only stopped or slow causes no error: the driver reads the clock after all reads of a turn
+rounds by default. Clocks of real hosts differ by less than a thousandth. But the clock of a virtual machine
+may stop while the machine is suspended or moved to another host. Its node could then return stale data. A
+process that is only stopped or slow causes no error: the driver reads the clock after all reads of a turn
 have arrived, and again for each heartbeat.
 
 **Promises:**
@@ -25,7 +25,7 @@ have arrived, and again for each heartbeat.
   (`HardState.promise_ms`). A process that starts elects nobody for this time, whatever its own configuration
   says. So `read_mode` and `election_timeout_ms` can be changed one node at a time.
 
-A lease ends when a handover begins, for the rest of the term (`transfer.py`).
+A lease ends when a leadership transfer begins, for the rest of the term (`transfer.py`).
 
 Raft dissertation: section 6.4.1.
 """

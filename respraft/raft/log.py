@@ -337,7 +337,7 @@ class RaftLog:
         """Note that the state machine has stopped early. `take_committed()` returns the rest again."""
         self.handed_index = self.applied_index
 
-    def go_over(self, index: Index) -> None:
+    def switch_state(self, index: Index) -> None:
         """Note that another state has replaced the present one. It contains all entries up to `index`."""
         assert (
             self.applied_index == self.handed_index <= index <= min(self.commit_index, self.stable_index)

@@ -21,9 +21,9 @@ what the log contained when the round began. If a round takes at most an electio
 enough: it would not delay commits for longer than an election does (`progress.py`).
 
 **A leader that leaves the cluster** leads until the configuration without it is committed. It does not count
-itself meanwhile. Then it hands leadership to the voter with the longest log and steps down. Members that left
-still receive the log until they were told of this commit, or until an election timeout has passed. So they
-learn that they were removed.
+itself meanwhile. Then it transfers leadership to the voter with the longest log and steps down. Members that
+left still receive the log until they were told of this commit, or until an election timeout has passed. So
+they learn that they were removed.
 
 **One change at a time.** A change is refused while another one is planned, joint or not committed. It is also
 refused until the leader has committed an entry of its own term. Otherwise two leaders could make different
@@ -65,7 +65,7 @@ class ChangeForgotten(ChangeRefused):
 
 
 class LeaderNotReady(ChangeRefused):
-    """The leader is new and does not know yet what is committed, or it is handing leadership over."""
+    """The leader is new and does not know yet what is committed, or it is transferring leadership."""
 
 
 class WrongMembers(ChangeRefused):
@@ -158,7 +158,7 @@ def resign_if_removed(state: RaftState) -> None:
     """Step down if a committed configuration gives this leader no vote.
 
     The leader calls this at the end of a turn, after it has told its peers of the commit. It first tries to
-    hand leadership over, so that the cluster is not without a leader. If nobody can take over, it steps down,
+    transfer leadership, so that the cluster is not without a leader. If nobody can take over, it steps down,
     and the other nodes elect a leader after their election timeouts.
     """
     if state.configurations.index > state.commit_index or _configuration(state).is_voter(state.node_id):

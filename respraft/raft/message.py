@@ -145,8 +145,8 @@ class VoteResponse(msgspec.Struct, tag=4, array_like=True, frozen=True):
 class AppendRequest(msgspec.Struct, tag=5, array_like=True, frozen=True):
     """Leader to follower: put `entries` after the entry at `base_index`.
 
-    Without entries it is a probe or a notice. It asks whether the follower has the base, and reports the
-    commit index.
+    Without entries it is a probe or a commit notification. It asks whether the follower has the base, and
+    reports the commit index.
     """
 
     sender: NodeId

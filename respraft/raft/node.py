@@ -86,7 +86,7 @@ class RaftNode(RaftState):
         another entry may be committed at this index.
 
         Raises:
-            NotLeader: Nothing was appended. Also raised while leadership is being handed over.
+            NotLeader: Nothing was appended. Also raised while leadership is being transferred.
         """
         if not self.takes_proposals:
             raise NotLeader
@@ -94,7 +94,7 @@ class RaftNode(RaftState):
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether this node leads and is not handing leadership over."""
+        """Whether this node leads and is not transferring leadership."""
         return self.role is Role.LEADER and self.transfer is None
 
     def read_index(self, token: object) -> None:
@@ -122,8 +122,8 @@ class RaftNode(RaftState):
     def expect_commit(self, peer: NodeId, index: Index) -> None:
         """Tell this leader that clients of `peer` wait for `index`, so that it reports this commit at once.
 
-        A driver that always calls this may set `notices_at_once` to False. Then the leader tells other peers
-        about a commit with the next entries, or after a tick at the latest.
+        A driver that always calls this may set `reports_commits_at_once` to False. Then the leader tells
+        other peers about a commit with the next entries, or after a tick at the latest.
         """
         leader.expect_commit(self, peer, index)
 
@@ -176,15 +176,15 @@ class RaftNode(RaftState):
         election.campaign(self, transfer=transfer)
 
     def transfer_leadership(self, to: NodeId = NOBODY) -> None:
-        """Hand leadership over to voter `to`, or to the best voter (NOBODY).
+        """Transfer leadership to voter `to`, or to the best voter (NOBODY).
 
-        Does nothing if `to` is this node. The handover ends when another node leads a newer term. After an
-        election timeout this node gives up and goes on leading. Until then it takes no proposals. `transfer`
-        is set while a handover is in progress.
+        Does nothing if `to` is this node. The leadership transfer ends when another node leads a newer term.
+        After an election timeout this node gives up and goes on leading. Until then it takes no proposals.
+        `transfer` is set while a leadership transfer is in progress.
 
         Raises:
             NotLeader: Ask the leader.
-            TransferRefused: This handover is not possible. Nothing has changed.
+            TransferRefused: This leadership transfer is not possible. Nothing has changed.
         """
         if self.role is not Role.LEADER:
             raise NotLeader
@@ -192,11 +192,11 @@ class RaftNode(RaftState):
             transfer.begin(self, to)
 
     def check_transfer(self, to: NodeId) -> None:
-        """Check whether the leader could hand leadership over to `to`, as far as this node knows.
+        """Check whether the leader could transfer leadership to `to`, as far as this node knows.
 
         Raises:
             NotLeader: This node knows no leader, or no configuration yet.
-            TransferRefused: This handover is not possible.
+            TransferRefused: This leadership transfer is not possible.
         """
         if self.leader == NOBODY or self.configuration is None:
             raise NotLeader

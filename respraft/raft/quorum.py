@@ -1,4 +1,4 @@
-"""The configuration that counts now, and the majorities of its voters.
+"""Quorums: the configuration that is in effect, and the majorities of its voters.
 
 A configuration counts from the moment its entry is *appended*, committed or not (Raft paper, section 6). A
 new leader may replace that entry. Then the previous configuration counts again. `ConfigurationHistory` keeps
@@ -104,4 +104,4 @@ class ConfigurationHistory:
     def _count(self, configuration: Configuration | None) -> None:
         """Make `configuration` the one that counts."""
         self.current = configuration
-        self.electorate = Quorum(configuration)
+        self.quorum = Quorum(configuration)

@@ -38,7 +38,7 @@ class NotLeader(Exception):
 
 
 class TransferRefused(Exception):
-    """Leadership cannot be handed over in this way. Nothing has changed. The text says why."""
+    """Leadership cannot be transferred in this way. Nothing has changed. The text says why."""
 
 
 class AlreadyStarted(Exception):
@@ -142,6 +142,6 @@ class RaftStatus:
     """Sorted by id. Empty unless this node leads."""
     reads_waiting: int
     transfer_to: NodeId
-    """The node that this leader hands leadership to, or NOBODY."""
+    """The node that this leader is transferring leadership to, or NOBODY."""
     clock_skew_ms: int
     """Largest distance of a voter's wall clock from the median. 0 unless this node leads."""

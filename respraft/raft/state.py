@@ -54,7 +54,7 @@ much longer than that."""
 
 @dataclass(slots=True)
 class Transfer:
-    """A handover of leadership that this leader has begun (`transfer.py`)."""
+    """A leadership transfer that this leader has begun (`transfer.py`)."""
 
     target: NodeId
     end_tick: int  # The leader gives up then.
@@ -118,10 +118,14 @@ class RaftState:
         self.peers: dict[NodeId, Progress] = {}  # Sorted by id. Empty unless this node leads.
         self.reads = ReadIndex()
         self.echo_due_ms = inf  # When a tick asks all voters, because the fast ones have not answered.
-        self.transfer: Transfer | None = None  # A leader's handover in progress.
-        self.resigning = False  # This leader was removed and has begun to hand over.
-        self.lease_void_term: Term = 0  # A handover began in this term, so leases are not valid in it.
-        self.notices_at_once = True  # False: the driver calls `expect_commit` for peers whose clients wait.
+        self.transfer: Transfer | None = None  # A leader's leadership transfer in progress.
+        self.resigning = False  # This leader was removed and has begun a leadership transfer.
+        self.lease_void_term: Term = (
+            0  # A leadership transfer began in this term, so leases are not valid in it.
+        )
+        self.reports_commits_at_once = (
+            True  # False: the driver calls `expect_commit` for peers whose clients wait.
+        )
         self.large_index: Index = 0  # The last large entry that this node appended as a leader.
 
         # Output for the next `Ready`.
@@ -153,9 +157,9 @@ class RaftState:
         return self.configurations.current
 
     @property
-    def electorate(self) -> Quorum:
-        """The voters of the newest appended configuration."""
-        return self.configurations.electorate
+    def quorum(self) -> Quorum:
+        """The quorum of the newest appended configuration."""
+        return self.configurations.quorum
 
     @property
     def commit_index(self) -> Index:
@@ -295,8 +299,7 @@ class RaftState:
             self.become_follower(self.term, NOBODY)
 
     def replace_state(self, install: InstallSnapshot) -> None:
-        """Replace only the state of the state machine, because it is wrong. The log has the snapshot's last
-        entry, and stays."""
+        """Replace only the state, because it is wrong. The log has the snapshot's last entry, and stays."""
         self.installing = install
 
     def compact_to(self, index: Index) -> None:
@@ -412,7 +415,7 @@ class RaftState:
         self.durable_promise_ms = write.hard_state.promise_ms
         self.log.write_done()
         if write.snapshot is not None and write.keeps_log and not self.log.restoring:
-            self.log.go_over(write.snapshot.point.index)
+            self.log.switch_state(write.snapshot.point.index)
 
     def release_durable(self) -> None:
         """Send queued messages if all that they promise is on disk. Call this after `begin_write()`."""

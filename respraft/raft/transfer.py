@@ -1,4 +1,4 @@
-"""Handing leadership over: the leader chooses its successor and tells it to campaign at once.
+"""Leadership transfer: the leader chooses its successor and tells it to campaign at once.
 
     begin ──> wait until the target has the whole log ──TimeoutNow──> the target campaigns with a newer term
       │                                                                          │
@@ -7,8 +7,9 @@
 The target skips the pre-vote. Its vote request says `transfer`, so voters do not protect the old leader. The
 leader takes no proposals meanwhile, so that the target catches up soon and its log is long enough to win.
 
-When a handover begins, the leader's lease ends for the whole term. Voters accept an election with `transfer`
-in spite of their promises, and a delayed TimeoutNow can start one long after the leader has given up.
+When a leadership transfer begins, the leader's lease ends for the whole term. Voters accept an election with
+`transfer` in spite of their promises, and a delayed TimeoutNow can start one long after the leader has given
+up.
 
 Raft dissertation: section 3.10.
 """
@@ -23,7 +24,7 @@ NO_TARGET: Final = "no other voter is alive to take over"
 
 
 def begin(state: RaftState, to: NodeId) -> None:
-    """Begin to hand over to `to`, or to the best voter (NOBODY). Only for a leader.
+    """Begin to transfer leadership to `to`, or to the best voter (NOBODY). Only for a leader.
 
     Raises:
         TransferRefused: Nothing has changed. The text says why.
@@ -55,7 +56,7 @@ def check(state: RaftState, to: NodeId) -> None:
 
 
 def tick(state: RaftState) -> None:
-    """Give up a handover after an election timeout. This leader then goes on leading."""
+    """Give up a leadership transfer after an election timeout. This leader then goes on leading."""
     transfer = state.transfer
     if transfer is not None and (state.ticks >= transfer.end_tick or transfer.target not in state.peers):
         state.transfer = None

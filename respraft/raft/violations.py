@@ -1,7 +1,7 @@
 """Messages that no correct peer sends. The node ends the link that brought them, and ignores them.
 
 The core asserts what its own code guarantees, and a failed assertion stops the process. But a message comes
-from another machine, which may be broken or hostile. So `check` tests everything in a message that the core
+from another host, which may be broken or hostile. So `check` tests everything in a message that the core
 relies on, before the message changes anything. `message.py` declares the range of each number.
 
 `check` cannot detect every lie. A voter can claim to have entries that it lost, or can lead the cluster and

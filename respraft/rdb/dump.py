@@ -15,7 +15,7 @@ _crc: Final = anycrc.CRC(width=64, poly=0xAD93D23594C935A9, init=0, refin=True, 
 
 
 def seal(value: bytes) -> bytes:
-    """Return a value with version and checksum behind it."""
+    """Return a value followed by version and checksum."""
     versioned = value + VERSION.to_bytes(2, "little")
     return versioned + _checksum(versioned)
 

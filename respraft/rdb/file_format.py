@@ -1,10 +1,10 @@
-"""The bytes that begin each part of an RDB file. Lower numbers are forms of values (`values.Form`)."""
+"""The opcodes of an RDB file. Lower numbers are value types (`values.Form`)."""
 
 from enum import IntEnum
 
 
 class Code(IntEnum):
-    """What follows."""
+    """An opcode: what follows in the file."""
 
     SLOTS = 244
     LIBRARY = 245
@@ -15,9 +15,9 @@ class Code(IntEnum):
     """Data of a module."""
     IDLE = 248
     FREQUENCY = 249
-    """How long the next key was not used, or how often it was. Redis needs this to evict keys."""
+    """The LRU idle time or the LFU frequency of the next key. Redis needs them for eviction."""
     FIELD = 250
-    """A fact about the file."""
+    """An auxiliary field: metadata of the file."""
     SIZES = 251
     """How many keys the database has."""
     EXPIRETIME_MS = 252

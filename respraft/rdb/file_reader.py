@@ -35,7 +35,7 @@ WHOLE_NODES_MAX: Final = 100
 """A larger collection comes in parts. RESTORE has limits, and other clients would wait for it. The last limit
 is for nodes of streams, which have up to 100 entries each."""
 
-PART_WORDS: Final = 1000
+PART_ELEMENTS: Final = 1000
 """Elements of a part."""
 
 SET_LISTPACK: Final = 20
@@ -113,7 +113,7 @@ class StreamParts(NamedTuple):
 
 
 class Unknown(NamedTuple):
-    """A value that respraft cannot have."""
+    """A value that respraft does not support."""
 
     reason: str
 
@@ -393,15 +393,15 @@ def _elements(form: Form, reader: Reader, units: int) -> Iterator[tuple[Sequence
 def _grouped(form: Form, elements: Iterator[tuple[Sequence[bytes], float]]) -> Iterator[Value]:
     """Yield elements in groups of a limited size."""
     kind = _UNITS[form]
-    words: list[bytes] = []
+    flat: list[bytes] = []
     scores: list[float] = []
     size = 0
     for element, score in elements:
-        words += element
+        flat += element
         scores += [score] if kind is Kind.SORTED_SET else []
         size += sum(map(len, element))
-        if len(words) >= PART_WORDS or size > WHOLE_BYTES_MAX:
-            yield Value(kind, words, scores)
-            words, scores, size = [], [], 0
-    if words:
-        yield Value(kind, words, scores)
+        if len(flat) >= PART_ELEMENTS or size > WHOLE_BYTES_MAX:
+            yield Value(kind, flat, scores)
+            flat, scores, size = [], [], 0
+    if flat:
+        yield Value(kind, flat, scores)

@@ -1,8 +1,8 @@
 """Writes an RDB file, as Redis 7.0 does.
 
-REDIS0010 | fields | functions | databases | 0xff | CRC-64 (8 bytes)
-database  0xfe, number | 0xfb, keys, keys with a deadline | entries
-entry     [0xfc, deadline (8 bytes)] | form of the value | key | value
+file      REDIS0010 | auxiliary fields | functions | databases | 0xff | CRC-64 (8 bytes)
+database  0xfe, number | 0xfb, keys, keys with a TTL | entries
+entry     [0xfc, expire time (8 bytes)] | form of the value | key | value
 """
 
 from collections.abc import Iterable
@@ -23,12 +23,12 @@ class RdbWriter:
         """Write the beginning of the file."""
         self._file = file
         self._parts: list[bytes] = []
-        self._size = 0  # Of the parts.
+        self._size = 0  # The size of the parts.
         self._crc = 0
         self._write(b"REDIS%04d" % VERSION)
 
     def field(self, name: bytes, value: bytes) -> None:
-        """Write a fact about the file. Redis shows some of them in its log."""
+        """Write an auxiliary field. Redis shows some of them in its log."""
         self._write(bytes((Code.FIELD,)) + encode_string(name) + encode_string(value))
 
     def library(self, code: bytes) -> None:

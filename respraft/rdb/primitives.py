@@ -1,7 +1,7 @@
 """Lengths and strings in Redis's format.
 
-length:  00 and 6 bits | 01 and 14 bits | 0x80 and 4 bytes | 0x81 and 8 bytes
-string:  a length and the bytes | 0xc0, 0xc1, 0xc2 and an integer of 1, 2, 4 bytes | 0xc3 and LZF data
+length   00 and 6 bits | 01 and 14 bits | 0x80 and 4 bytes | 0x81 and 8 bytes
+string   a length and the bytes | 0xc0, 0xc1, 0xc2 and an integer of 1, 2, 4 bytes | 0xc3 and LZF data
 """
 
 import struct
@@ -20,7 +20,7 @@ VALUE_BYTES_MAX: Final = 512 << 20
 """No string may be longer when it is decompressed: Redis's limit for strings."""
 
 DECOMPRESSED_BYTES: Final = 8 << 10
-"""Decompressing so many bytes takes about as long as reading one element."""
+"""Decompressing this many bytes takes about as long as reading one element."""
 
 Spend: TypeAlias = Callable[[int], None]
 """Called with a number of elements before they are read. It may raise, so that a small payload that is
@@ -76,7 +76,7 @@ class Reader:
         raise BadValue(f"{first:#x} is no length")
 
     def count(self, bytes_each: int = 1) -> int:
-        """Return the number of elements that follow, which need at least so many bytes each."""
+        """Return the number of elements that follow, which need at least this many bytes each."""
         count = self.length()
         if count * bytes_each > self.left:
             raise BadValue("it ends too early")

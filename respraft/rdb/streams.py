@@ -20,7 +20,7 @@ from respraft.rdb.listpack import decode_listpack, encode_listpack
 from respraft.rdb.primitives import BadValue, Reader, as_integer, encode_length, encode_string
 
 Entry: TypeAlias = tuple[bytes, list[bytes]]
-"""Id and words: the first name, its value, the second name, and so on."""
+"""Id and fields: the first name, its value, the second name, and so on."""
 
 FORM: Final = 19
 FORM_BEFORE_7: Final = 15
@@ -105,7 +105,7 @@ def stream_parts(stream: StreamValue, nodes_count: int, nodes: Iterable[StreamNo
 
 
 def decode_stream(reader: Reader, form: int) -> StreamValue:
-    """Return the stream behind the byte that says the form. Raises BadValue."""
+    """Return the stream that follows the type byte. Raises BadValue."""
     nodes = list(decode_nodes(reader))
     stream = decode_rest(reader, form, sum(len(node.entries) for node in nodes))
     first_id = nodes[0].entries[0][0] if nodes else _LOWEST_ID
@@ -134,14 +134,14 @@ def _node_elements(node: StreamNode) -> list[bytes | int]:
     """Return the elements of a node's listpack."""
     elements: list[bytes | int] = [len(node.entries), 0, len(node.names), *node.names, 0]
     first_ms, first_sequence = _two_longs.unpack(node.first_id)
-    for entry_id, words in node.entries:
+    for entry_id, fields in node.entries:
         ms, sequence = _two_longs.unpack(entry_id)
-        same = words[::2] == node.names
+        same = fields[::2] == node.names
         elements += [_SAME_NAMES if same else 0, _signed(ms - first_ms), _signed(sequence - first_sequence)]
         if same:
-            elements += [*words[1::2], len(node.names) + 3]
+            elements += [*fields[1::2], len(node.names) + 3]
         else:
-            elements += [len(words) // 2, *words, len(words) + 4]
+            elements += [len(fields) // 2, *fields, len(fields) + 4]
     return elements
 
 
@@ -174,7 +174,7 @@ def _decode_node(node_id: bytes, elements: list[bytes]) -> StreamNode:
         form, end = _number(elements[at]), _entry_end(elements, at, names_count)
         if not form & _DELETED:
             entry_id = _distant_id(node_id, elements[at + 1], elements[at + 2])
-            entries.append((entry_id, _words(names, elements[at + 3 : end - 1], same=form & _SAME_NAMES)))
+            entries.append((entry_id, _fields(names, elements[at + 3 : end - 1], same=form & _SAME_NAMES)))
         count += 1
         at = end
     if (live, deleted) != (len(entries), count - len(entries)):
@@ -196,12 +196,14 @@ def _entry_end(elements: list[bytes], at: int, names_count: int) -> int:
     return end
 
 
-def _words(names: list[bytes], elements: list[bytes], *, same: int) -> list[bytes]:
+def _fields(names: list[bytes], elements: list[bytes], *, same: int) -> list[bytes]:
     """Return names and values of an entry, whose elements are values only, or their number and both."""
-    words = [word for pair in zip(names, elements, strict=True) for word in pair] if same else elements[1:]
-    if not words:
+    fields = (
+        [string for pair in zip(names, elements, strict=True) for string in pair] if same else elements[1:]
+    )
+    if not fields:
         raise BadValue("an entry has no names")
-    return words
+    return fields
 
 
 def _distant_id(first: bytes, ms: bytes, sequence: bytes) -> bytes:

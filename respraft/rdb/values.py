@@ -184,7 +184,7 @@ def decode_node(reader: Reader, *, packed: bool) -> list[bytes]:
 
 
 def decode_score(reader: Reader, form: int) -> float:
-    """Return a score behind a member of a sorted set that is not packed."""
+    """Return the score that follows a member of a sorted set that is not packed."""
     if form == Form.SORTED_SET:
         score: float = struct.unpack("<d", reader.take(8))[0]
         return score

@@ -1,19 +1,22 @@
-"""The replica: applies the replicated log to a machine, and brings clients' commands into the log.
+"""The replica: applies the replicated log to a state machine, and proposes the commands of its clients.
 
-    writes   client ──> origin ──> forwarding ──> leader (leading, admission) ──> Raft log
-                                                                                     │
-             client <── answer <────────────── applier <── committed entries ────────┘
+    writes   client ──> proposer ──> forwarding ──> leader, admission ──> Raft log
+                                                                             │
+             client <── answer <────── applier <── committed entries ────────┘
 
-    reads    client ──> barrier ──> reading ──> answer
+    reads    client ──> read_barrier ──> reads ──> answer
 
 * `command_group`, `batch`, `payload`: the commands of one client, of one log entry, and their encoding
 * `session`: each batch is applied exactly once, however often it is sent
-* `origin`: collects batches on the node of the client, and sends them until they are applied
+* `proposer`, `group_commit`: collect batches on the client's node, and send them until they are applied
 * `admission`: which batches a leader appends
-* `barrier`: when a read can be answered from the local state
-* `snapshots`, `compaction`: flush the state, cut the log, send and install snapshots
-* `formation`, `membership`, `admin`: form a cluster, accept peers, change the members
-* `replica`: calls all of these in the order of a turn
+* `read_barrier`: when a read can be answered from the local state
+* `snapshots`, `compaction`: flush the state, compact the log, send and install snapshots
+* `bootstrap`, `membership`, `reconfiguration`: form a cluster, accept peers, change the members
+* `feature_level`: which commands and formats all members support
+* `fingerprints`, `rollback_check`: detect a state that has diverged, and a restored data directory
+* `replica`: calls all of these in the order of a *turn*, which is one iteration of the event loop
 
 This package has no I/O, clock or random numbers. The driver (`node/driver.py`) and the simulator provide
-them. They do what `Replica.take_output` and `finish_turn` return."""
+them. They do what `Replica.take_output` and `finish_turn` return.
+"""

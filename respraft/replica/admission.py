@@ -2,8 +2,8 @@
 
 The leader appends a batch only if it will be applied: it must be the next one of its session. To know that,
 the leader has a session table that includes the entries which are not applied yet. If it does not append a
-batch, it tells the origin, because the origin would only wait otherwise. A node can open a session only for
-itself, and append batches only to its own session.
+batch, it tells the proposer, because the proposer would only wait otherwise. A node can open a session only
+for itself, and append batches only to its own session.
 
 A new table is made for each term in which this node leads, from the applied state and the log entries after
 it. The table stays correct, because only the leader of a term appends entries. The core appends
@@ -66,7 +66,7 @@ class Admission:
             session: The session of these batches.
             sender: The node that they come from.
             propose: Appends a payload, or raises UnknownPayload.
-            full: Append no batch, because too many entries wait for the disk. The origin sends it again.
+            full: Append no batch, because too many entries wait for the disk. The proposer sends it again.
 
         Returns:
             None if all payloads were appended. Otherwise (offered, expected): the first sequence that was

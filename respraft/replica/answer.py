@@ -40,7 +40,7 @@ class Answer(msgspec.Struct, frozen=True, gc=False):
     refusal: Refusal | None = None
     unrun: Sequence[Command] = ()  # Reads that did not fit into the turn. The client submits them again.
     index: Index = 0  # The log entry with the group's writes; 0 if it has none.
-    position: int = 0  # Of the first write in that entry.
+    position: int = 0  # The position of the first write in that entry.
 
 
 def refuse(groups: Iterable[CommandGroup], reason: Refusal) -> list[Answer]:

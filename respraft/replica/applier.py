@@ -1,8 +1,8 @@
-"""Apply committed entries to the machine, and make answers for this node's clients.
+"""Apply committed entries to the state machine, and make answers for this node's clients.
 
 The entries that are applied in one turn are a *run*. If nodes compare their states after one of the entries,
-or it raises the feature level, the run ends there. The machine stores the changes of a run in one piece,
-together with values of the replica: index, term and log time of the last entry, the sessions, the
+or it raises the feature level, the run ends there. The state machine stores the changes of a run in one
+piece, together with values of the replica: index, term and log time of the last entry, the sessions, the
 fingerprint, and the newest committed configuration."""
 
 import struct
@@ -55,16 +55,16 @@ class Applier:
         *,
         node_id: NodeId,
         machine: Machine,
-        origin: Proposer,
+        proposer: Proposer,
         counters: ReplicaCounters,
         level_max: int = FEATURE_LEVEL,
     ) -> None:
-        """Continue from the machine's state.
+        """Continue from the state machine's state.
 
         Args:
             node_id: This node.
             machine: Only this object changes it.
-            origin: Is told when this node's sessions are opened and its batches are applied.
+            proposer: Is told when this node's sessions are opened and its batches are applied.
             counters: Increased here.
             level_max: The feature level that this node supports.
         """
@@ -74,12 +74,12 @@ class Applier:
         """Batches of other nodes, by index. This node has decoded them as the leader before it appended
         them."""
         self.compare: Callable[[Index], None] | None = None
-        """Called with the index of each entry after which all nodes compare their states. The machine has
-        applied the entries up to it, and no more."""
+        """Called with the index of each entry after which all nodes compare their states. The state machine
+        has applied the entries up to it, and no more."""
         self.fingerprints: Final = Fingerprints(VERSION)
         self.load()
         self._node_id = node_id
-        self._origin = origin
+        self._proposer = proposer
         self._counters = counters
 
     def keep_decoded(self, index: Index, payload: bytes, batch: tuple[Sequence[Command], list[int]]) -> None:
@@ -92,7 +92,7 @@ class Applier:
         self._node_id = node_id
 
     def load(self) -> None:
-        """Continue from the machine's state, at the start or after a snapshot was installed."""
+        """Continue from the state machine's state, at the start or after a snapshot was installed."""
         machine = self.machine
         self.index, self.term, self.log_time_ms = load_applied(machine)
         sessions = machine.meta(META_SESSIONS)
@@ -109,7 +109,7 @@ class Applier:
     def apply(
         self, entries: Sequence[Entry], now_ms: float, samples: Samples
     ) -> tuple[list[Answer], Sequence[Effect]]:
-        """Apply the entries of a turn, or the first ones if they are much work. `index` shows how many.
+        """Apply the entries of a turn, or the first ones if the run is full. `index` shows how many.
 
         Args:
             entries: The next entries after `index`. They are committed, and durable on this node.
@@ -191,19 +191,19 @@ class Applier:
             self.fingerprints.begin(entry.index)
         opened = kind == KIND_OPEN and self.sessions.open(first, second, entry.index)
         if opened and first == self._node_id:
-            self._origin.opened(entry.index, second)
+            self._proposer.opened(entry.index, second)
         return []
 
     def _apply_batch(
         self, entry: Entry, session: Index, sequence: int, now_ms: float, samples: Samples
     ) -> list[Answer]:
-        own = session == self._origin.session
+        own = session == self._proposer.session
         counters = self._counters
         decoded = self.decoded.pop(entry.index, None) if self.decoded else None
         if not self.sessions.advance(session, sequence):
             counters.batches_skipped += 1
             if own:
-                self._origin.skipped()
+                self._proposer.skipped()
             return []
         if decoded is not None and decoded[0] is entry.payload:
             commands, databases = decoded[1]
@@ -219,7 +219,7 @@ class Applier:
         if not own:
             self._run(entry, commands, databases, ())
             return []
-        batch = self._origin.applied(sequence, now_ms)
+        batch = self._proposer.applied(sequence, now_ms)
         counters.own_batches += 1
         counters.own_commands += len(commands)
         samples.batch_ms.append(now_ms - batch.created_ms)
@@ -227,7 +227,7 @@ class Applier:
         reads = batch.attached_reads()
         replies = self._run(entry, commands, databases, reads)
         if len(replies) < len(commands) + len(reads):
-            self._origin.submit_rest(*batch.take_rest(replies), now_ms)
+            self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
         return batch.answers(replies, entry.index)
 
     def _run(
@@ -254,7 +254,8 @@ def _of_writes(replies: list[Reply], reads: Sequence[AttachedRead]) -> list[Repl
 
 
 def load_applied(machine: Machine) -> tuple[Index, Term, int]:
-    """Return index, term and log time of the last entry in the machine's state; zeros if there is none."""
+    """Return index, term and log time of the last entry in the state machine's state; zeros if there is
+    none."""
     return decode_applied(machine.meta(META_APPLIED))
 
 

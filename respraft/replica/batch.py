@@ -28,7 +28,7 @@ class Batch:
     def __init__(self, created_ms: float) -> None:
         self.groups: list[CommandGroup] = []
         self.writes_total = 0
-        self.bytes_total = 0  # Of the requests.
+        self.bytes_total = 0  # The size of the requests.
         self.created_ms = created_ms
         self.handed_ms = 0.0  # When a sequence was given; 0 before.
         self.sequence = 0
@@ -59,7 +59,7 @@ class Batch:
         """Return the log payload under `session` and this batch's sequence. The body is encoded once.
 
         Args:
-            session: This node's.
+            session: This node's session.
             pack_bytes_min: See `RaftConfig`.
         """
         if self._body is None:

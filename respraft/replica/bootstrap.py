@@ -1,4 +1,4 @@
-"""Formation: the nodes in `cluster.members` form one cluster, exactly once. And: which peers a node accepts.
+"""Bootstrap: the nodes in `cluster.members` form one cluster, exactly once. Also which peers a node accepts.
 
 The listed member with the lowest id waits until it has links with *all* other members, and all of them say
 that their logs are empty. Then it writes the first configuration to its own log, as entry 1, and starts an
@@ -59,7 +59,7 @@ class Bootstrap:
 
         Args:
             node_id: This node.
-            incarnation: Of this node's data directory.
+            incarnation: The incarnation of this node's data directory.
             members: `cluster.members`. If it is empty, this node never forms a cluster by itself.
         """
         self._members = {member.id: member for member in members}
@@ -67,7 +67,7 @@ class Bootstrap:
         self._seen = {node_id: PeerIdentity(node_id, incarnation, True)}
 
     def link_up(self, peer: PeerIdentity) -> None:
-        """Take note that a peer is connected."""
+        """Note that a peer is connected."""
         self._seen[peer.node_id] = peer
 
     def link_down(self, peer: NodeId) -> None:
@@ -155,7 +155,7 @@ def check_peer(
         return None
     if peer.origin and committed.origin:
         return None  # It belongs to this cluster and may have been added after the end of this node's log.
-    return Objection(_STRANGER.format(node_id))
+    return Objection(_UNKNOWN_PEER.format(node_id))
 
 
 def _listing(ids: tuple[NodeId, ...]) -> str:
@@ -171,7 +171,7 @@ _NOT_LISTED: Final = (
     "node id {} is not in cluster.members of its peer; "
     "use the same cluster.members in the configuration of every node"
 )
-_STRANGER: Final = (
+_UNKNOWN_PEER: Final = (
     "node id {} is not a member of this cluster: it was never added. Start it with an empty data directory "
     "and without cluster.members, and let it join with RAFT.CLUSTER JOIN"
 )

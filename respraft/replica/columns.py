@@ -1,4 +1,4 @@
-"""Commands that are alike, by columns: so a batch of them lies in the log, and so it can be applied."""
+"""Uniform commands, stored by columns. The log encodes a uniform batch in this form, and it is applied so."""
 
 from collections.abc import Iterator, Sequence
 from itertools import repeat
@@ -14,13 +14,13 @@ UNIFORM_MIN: Final = 4
 class Columns(Sequence[list[bytes]]):
     """Commands of one name with equally many arguments: all first arguments, all second ones, and so on.
 
-    So a thousand `SET key value` are two lists and not a thousand. To who asks they are commands like others.
+    A thousand `SET key value` are two lists instead of a thousand. It behaves as a sequence of commands.
     """
 
     __slots__ = ("arguments", "name")
 
     def __init__(self, name: bytes, arguments: list[list[bytes]]) -> None:
-        """Take the columns over: at least one, and all equally long."""
+        """Take ownership of the columns: at least one, and all equally long."""
         self.name = name
         self.arguments = arguments
 
@@ -43,7 +43,7 @@ class Columns(Sequence[list[bytes]]):
 
 
 def columns_of(commands: Sequence[list[bytes]]) -> Columns | None:
-    """Return commands by columns if they are alike, and not few: one name, and equally many arguments."""
+    """Return commands by columns if there are enough, and they are uniform: same name, same length."""
     if len(commands) < UNIFORM_MIN:
         return None
     first, last = commands[0], commands[-1]

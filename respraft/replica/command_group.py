@@ -1,4 +1,4 @@
-"""A group: commands of one client that are submitted, executed and answered together."""
+"""A command group: commands of one client that are submitted, executed and answered together."""
 
 from collections.abc import Sequence
 from typing import Any, TypeAlias
@@ -49,7 +49,7 @@ class CommandGroup:
         self.arrived_ms = 0.0
         """When the replica accepted the group, on its monotonic clock."""
         self.replies: Sequence[Reply] = ()
-        """To commands that have run already. They are no longer in `writes` and `reads`."""
+        """The replies of commands that have run already. These are no longer in `writes` and `reads`."""
 
     @property
     def count(self) -> int:

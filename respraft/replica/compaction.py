@@ -1,12 +1,12 @@
-"""Decide when the state is flushed, and how far the log is cut afterwards.
+"""Log compaction: decides when the state is flushed, and how much of the log is removed afterwards.
 
 Log entries are needed until the state on disk contains them. A flush writes the state to disk. It is due when
-enough has been applied since the last flush, in bytes or in entries. After the flush, the log is cut up to
-the last entry that the flush has covered, but these entries stay:
+enough has been applied since the last flush, in bytes or in entries. After the flush, the log is compacted up
+to the last entry that the flush has covered, but these entries stay:
 
 * some more (`keep_bytes`, `keep_entries`), so that a node that was away for a moment needs no snapshot;
 * entries that connected followers and running transfers need, up to `keep_bytes_max`. If more is needed, the
-  log is cut anyway, and these nodes get a new snapshot.
+  log is compacted anyway, and these nodes get a new snapshot.
 
 So the size of the log is limited whatever the followers do.
 
@@ -27,8 +27,9 @@ ENTRY_BYTES: Final = 64
 
 MARK_BYTES: Final = 256 << 10
 MARK_ENTRIES: Final = 1000
-"""A mark is set after so many bytes or entries. A cut is as precise as that. A log of 1 GiB has some
-thousands of marks."""
+"""A mark is set after this many bytes or entries. Compaction is as precise as that. A log of 1 GiB has some
+thousands of marks.
+"""
 
 
 class Compaction:
@@ -65,7 +66,7 @@ class Compaction:
         )
 
     def flush_begun(self) -> Index:
-        """Take note that a flush begins. Return the last entry that it covers."""
+        """Note that a flush begins. Return the last entry that it covers."""
         self._flushed_bytes = self._bytes
         self._flushed_index = self._index
         return self._index
@@ -75,7 +76,7 @@ class Compaction:
         self._transfers[peer] = index
 
     def transfer_ended(self, peer: NodeId) -> None:
-        """Take note that the transfer to `peer` has ended."""
+        """Note that the transfer to `peer` has ended."""
         self._transfers.pop(peer, None)
 
     def cut(self, flushed_index: Index, needed: Iterable[Index], *, margin: bool) -> Index:

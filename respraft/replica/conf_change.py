@@ -1,4 +1,4 @@
-"""The changes of the membership that an operator can ask for: one class for each kind.
+"""The membership changes that an operator can ask for: one class for each kind.
 
 An action is sent from the node that was asked to the leader (`reconfiguration.py`), and again if the leader
 changes. So actions are idempotent: if the change is complete or under way already, nothing more happens.

@@ -25,7 +25,7 @@ class UnsupportedLevel(Exception):
 
 
 class Peer(Protocol):
-    """What this module needs to know about a peer (`formation.PeerIdentity`)."""
+    """What this module needs to know about a peer (`bootstrap.PeerIdentity`)."""
 
     @property
     def level(self) -> int: ...

@@ -15,7 +15,7 @@ from typing import Final
 from respraft.raft.message import Index
 
 ENTRIES_KEPT: Final = 16_384
-"""A node knows its fingerprints after at least so many of its last entries, for peers that are behind."""
+"""A node knows its fingerprints after at least this many of its last entries, for peers that are behind."""
 
 
 class Fingerprints:

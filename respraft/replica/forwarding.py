@@ -1,7 +1,7 @@
-"""Bring batches from the node where they originate to the leader.
+"""Forwards batches from their proposer to the leader.
 
 If this node leads, its own payloads go to its own log. Otherwise they are sent to the leader. If the leader
-does not append a payload, it answers with the sequence that it expects, and the origin sends its batches
+does not append a payload, it answers with the sequence that it expects, and the proposer sends its batches
 again from there (`admission.py`, `proposer.py`).
 """
 
@@ -11,7 +11,7 @@ from typing import Final
 
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.node import RaftNode
-from respraft.replica.leader import Leading
+from respraft.replica.leader import Leader
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.proposer import Proposer
 from respraft.replica.status import ReplicaCounters, ReplicaMessage
@@ -20,14 +20,14 @@ _log: Final = logging.getLogger("respraft.replica")
 
 
 class Forwarding:
-    """A node needs this as an origin and as the leader."""
+    """Both sides of forwarding: the proposer's and the leader's."""
 
     def __init__(
         self,
         *,
         core: RaftNode,
-        origin: Proposer,
-        leading: Leading,
+        proposer: Proposer,
+        leading: Leader,
         send: Callable[[NodeId, ReplicaMessage], None],
         counters: ReplicaCounters,
     ) -> None:
@@ -35,13 +35,13 @@ class Forwarding:
 
         Args:
             core: Knows the leader and this node's id.
-            origin: Has this node's own batches. It is told which of them are refused.
+            proposer: Has this node's own batches. It is told which of them are refused.
             leading: Appends payloads if this node leads.
             send: Sends a message to another node.
             counters: Increased here.
         """
         self._core = core
-        self._origin = origin
+        self._proposer = proposer
         self._leading = leading
         self._send = send
         self._counters = counters
@@ -49,15 +49,15 @@ class Forwarding:
         self._all_told_tick = -1
 
     def deliver(self, session: Index, payloads: list[bytes]) -> None:
-        """Append this node's own payloads, or send them to the leader; see `origin.Deliver`."""
+        """Append this node's own payloads, or send them to the leader; see `proposer.Deliver`."""
         core = self._core
         if core.transfer is not None:
-            return  # Nothing is appended during a handover. The origin asks again afterwards.
+            return  # Nothing is appended during a leadership transfer. The proposer asks again afterwards.
         if self._leading.active:
             answer = self._leading.append(payloads, session, core.node_id)
             if answer is not None:
                 offered, expected, _ = answer
-                self._origin.refused(core.node_id, core.term, session, offered, expected)
+                self._proposer.refused(core.node_id, core.term, session, offered, expected)
             return
         if core.leader == NOBODY:
             return  # The leader was lost in this tick. The next `Proposer.flush` takes that into account.
@@ -70,7 +70,7 @@ class Forwarding:
         self._counters.forwards_received += len(request.payloads)
         self._leading.refresh()
         if core.transfer is not None:
-            self._leading.handover.hold(request.sender, request.session)
+            self._leading.transfer.hold(request.sender, request.session)
             return
         if not self._leading.active:
             answer: tuple[int, int, bool] | None = (0, 0, False)
@@ -79,9 +79,10 @@ class Forwarding:
             # Clients of that node wait for these entries, or for earlier entries that were sent twice.
             core.expect_commit(request.sender, core.last_index)
             if self._all_told_tick != core.ticks:
-                # If an entry stops both the leader and its origin, the other nodes may have no quorum to
-                # learn of the commit. Told with the origin, they stop in it too, and their logs name it.
-                # Once a tick costs little, because each tick reports the commit index anyway.
+                # If an entry halts both the leader and its proposer, the other nodes may have no quorum to
+                # learn of the commit. If they are told together with the proposer, they halt at it too, and
+                # their logs name it. Doing so once a tick costs little, because each tick reports the commit
+                # index anyway.
                 self._all_told_tick = core.ticks
                 for peer in core.peers:
                     core.expect_commit(peer, core.last_index)
@@ -90,7 +91,7 @@ class Forwarding:
             self._send(request.sender, refusal)
 
     def on_refusal(self, refusal: ForwardRefusal) -> None:
-        """Tell the origin that the leader did not append its payloads."""
+        """Tell the proposer that the leader did not append its payloads."""
         self._counters.forwards_refused += 1
         sender, term = refusal.sender, refusal.term
         if refusal.unreadable and self._reported != (sender, term):
@@ -101,11 +102,11 @@ class Forwarding:
                 "Run the same release on all nodes",
                 sender,
             )
-        self._origin.refused(
+        self._proposer.refused(
             sender, term, refusal.session, refusal.offered, refusal.expected, unreadable=refusal.unreadable
         )
 
     def release(self) -> None:
-        """Answer the nodes whose payloads arrived during a handover that has failed."""
-        for origin, session in self._leading.released():
-            self.on_request(ForwardRequest(origin, self._core.term, session, []))
+        """Answer the nodes whose payloads arrived during a leadership transfer that has failed."""
+        for proposer, session in self._leading.released():
+            self.on_request(ForwardRequest(proposer, self._core.term, session, []))

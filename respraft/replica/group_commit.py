@@ -1,4 +1,4 @@
-"""Gathering: hold a batch back for a few milliseconds, so that it gets the commands of more clients.
+"""Group commit: hold a batch back for a few milliseconds, so that it gets the commands of more clients.
 
 When a batch is answered, its clients send their next commands, but not all at the same moment. If the first
 commands left at once, the clients would split into two groups with a batch each. That is twice the entries,
@@ -6,7 +6,7 @@ fsyncs and messages for the same commands. So the next batch waits for the clien
 
 * It waits until about as many clients have sent a command as were answered or were waiting already, but not
   longer than `HOLD_MS`, or a little more for many clients. A single client never waits.
-* A hold is in vain if too few clients come. After one such hold, the next batch is not held. After two in a
+* A hold is wasted if too few clients come. After one such hold, the next batch is not held. After two in a
   row, the next three batches are not held, and so on up to `SKIP_MAX`.
 
 Under load, a batch therefore has commands of almost all clients. Without load, nothing is held.
@@ -16,18 +16,17 @@ from typing import Final
 
 HOLD_MS: Final = 3.0
 """How long a batch is held at most for few clients. Fifty clients in one busy process need about this time to
-read their replies and send the next commands. With 1 ms, most holds were in vain, and throughput was 10 to
-15 % lower."""
+read their replies and send the next commands, so most shorter holds are wasted.
+"""
 
 HOLD_PER_CLIENT_MS: Final = 0.04
-"""For many clients, a batch is held this long for each of them. With 256 clients and `HOLD_MS` alone, a
-batch had commands of 155 clients. With this it has 220 to 240, and throughput is 10 % higher."""
+"""For many clients, a batch is held this long for each of them. With `HOLD_MS` alone, it would miss many."""
 
 HOLD_MAX_MS: Final = 20.0
-"""The limit for any number of clients. A hold in vain only adds latency."""
+"""The limit for any number of clients. A wasted hold only adds latency."""
 
 SKIP_MAX: Final = 63
-"""How many batches are not held after many holds in vain. The next attempt then costs 2 % at most."""
+"""How many batches are not held after many wasted holds. The next attempt then costs 2 % at most."""
 
 
 class GroupCommit:
@@ -37,7 +36,7 @@ class GroupCommit:
         """Hold nothing at first."""
         self._expected = 0
         self._until_ms = 0.0  # 0: nothing is held.
-        self._skips = 0  # How many batches are not held after the next hold in vain.
+        self._skips = 0  # How many batches are not held after the next wasted hold.
         self._skip = 0  # How many of these batches are left.
 
     def answered(self, count: int, gathered: int, now_ms: float) -> None:

@@ -1,6 +1,6 @@
 """The part of a replica that works only while its node leads.
 
-It appends batches, appends entries that only advance the log's time, and hands leadership over.
+It appends batches, appends entries that only advance the log's time, and transfers leadership.
 """
 
 import logging
@@ -24,7 +24,7 @@ TIME_ENTRY_MS: Final = 100.0
 _log: Final = logging.getLogger("respraft.replica")
 
 
-class Leading:
+class Leader:
     def __init__(
         self,
         *,
@@ -39,11 +39,11 @@ class Leading:
         Args:
             core: Knows whether this node leads, and appends payloads.
             applier: Has the sessions of the applied state.
-            machine: Knows the next deadline of a key.
-            raft: Limits the time of a handover, and the bytes that wait for the disk.
+            machine: Knows the next expire time.
+            raft: Limits the time of a leadership transfer, and the bytes that wait for the disk.
             counters: Increased here.
         """
-        self.handover = LeaderTransfer(raft)
+        self.transfer = LeaderTransfer(raft)
         self._raft = raft
         self._core = core
         self._applier = applier
@@ -121,14 +121,14 @@ class Leading:
         Every entry advances the log's time. So nothing is done while entries wait to be applied.
         """
         core = self._core
-        deadline = self._machine.next_expiry()
-        if deadline is None or not core.takes_proposals or core.last_index > self._applier.index:
+        expire_at = self._machine.next_expiry()
+        if expire_at is None or not core.takes_proposals or core.last_index > self._applier.index:
             return
-        if deadline > core.clock.now_ms():
+        if expire_at > core.clock.now_ms():
             return
         # If keys were due at the log's time already, the last entry has reached its limit of expired keys.
         # The next entry can follow at once.
-        if deadline <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
+        if expire_at <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
             self._time_entry_ms = now_ms
             self._counters.time_entries += 1
             core.propose(TIME_PAYLOAD)
@@ -142,5 +142,6 @@ class Leading:
         self._core.heartbeat_now()
 
     def released(self) -> list[tuple[NodeId, Index]]:
-        """Return the nodes, with their sessions, whose payloads arrived during a handover that has failed."""
-        return self.handover.release(self._core)
+        """Return the nodes, with their sessions, whose payloads arrived during a leadership transfer that has
+        failed."""
+        return self.transfer.release(self._core)

@@ -1,8 +1,8 @@
-"""Hand leadership over to another node, and answer the clients that asked for it.
+"""Transfers leadership to another node, and answers the clients that asked for it.
 
-During a handover the leader appends nothing. Batches of its own clients wait. If batches of other nodes
-arrive, their origins are remembered. If the handover fails, they are told which sequence this leader
-expects. If it succeeds, they send their batches to the new leader.
+During a leadership transfer the leader appends nothing. Batches of its own clients wait. If batches of other
+nodes arrive, their proposers are remembered. If the leadership transfer fails, they are told which sequence
+this leader expects. If it succeeds, they send their batches to the new leader.
 
 A client can ask any node. A follower sends the request to the leader, and then observes who leads (`ask`).
 
@@ -32,18 +32,19 @@ class _PassedOn:
 
 class LeaderTransfer:
     def __init__(self, raft: RaftConfig) -> None:
-        """Begin without a handover. The election timeout in `raft` limits how long one takes."""
+        """Begin without a leadership transfer. The election timeout in `raft` limits how long one takes."""
         self.begun_total = 0
         self.done_total = 0  # Those that ended with another leader.
         self._patience_ms = 2 * raft.election_timeout_ms  # For catching up, and for the election.
-        self._term: Term = 0  # Of the handover that has not ended; 0: none.
+        self._term: Term = 0  # The term of the transfer in progress; 0: none.
         self._end_ms = 0.0
         self._waiting: list[tuple[Client, NodeId]] = []  # Clients, and the node that each one wants.
         self._passed_on: list[_PassedOn] = []  # Clients that asked while another node led.
         self._held: dict[NodeId, Index] = {}  # Nodes that sent batches meanwhile, and their sessions.
 
     def begin(self, core: RaftNode, to: NodeId, client: Client, now_ms: float) -> None:
-        """Begin a handover, or join the one that is under way. `client` is answered in a later turn.
+        """Begin a leadership transfer, or join the one that is under way. `client` is answered in a later
+        turn.
 
         Raises:
             NotLeader: This node does not lead.
@@ -62,7 +63,8 @@ class LeaderTransfer:
     def ask(
         self, core: RaftNode, to: NodeId, client: Client, now_ms: float
     ) -> list[tuple[NodeId, TransferRequest]]:
-        """Begin a handover, or return the request to send to the leader. `client` is answered later.
+        """Begin a leadership transfer, or return the request to send to the leader. `client` is answered
+        later.
 
         Raises:
             NotLeader: No leader is known.
@@ -76,17 +78,18 @@ class LeaderTransfer:
         return [(core.leader, TransferRequest(core.node_id, core.term, to))]
 
     def on_request(self, core: RaftNode, request: TransferRequest, now_ms: float) -> None:
-        """Begin a handover for a client of another node, unless the request is from an earlier term."""
+        """Begin a leadership transfer for a client of another node, unless the request is from an earlier
+        term."""
         if request.term == core.term:
             with contextlib.suppress(NotLeader, TransferRefused):
                 self._begin(core, request.to, now_ms)
 
-    def hold(self, origin: NodeId, session: Index) -> None:
-        """Remember that batches of this node arrived during a handover."""
-        self._held[origin] = session
+    def hold(self, proposer: NodeId, session: Index) -> None:
+        """Remember that batches of this node arrived during a leadership transfer."""
+        self._held[proposer] = session
 
     def look(self, core: RaftNode, now_ms: float) -> list[Answer]:
-        """Answer the clients whose handover has ended. Call this once per turn."""
+        """Answer the clients whose leadership transfer has ended. Call this once per turn."""
         answers = self._seen(core, now_ms) if self._passed_on else []
         if self._waiting or self._term:
             answers += self._ended(core, now_ms)
@@ -112,7 +115,7 @@ class LeaderTransfer:
         if core.role is Role.LEADER:
             if core.transfer is not None:
                 return []
-            leader = core.node_id  # The handover has failed, or this node was asked to hand over to itself.
+            leader = core.node_id  # The transfer has failed, or its target was this node.
         elif core.leader == NOBODY and now_ms < self._end_ms:
             return []
         else:
@@ -123,7 +126,8 @@ class LeaderTransfer:
         return [_answer(client, to, leader) for client, to in waiting]
 
     def release(self, core: RaftNode) -> list[tuple[NodeId, Index]]:
-        """Return the nodes whose batches arrived during a handover that has failed, with their sessions."""
+        """Return the nodes whose batches arrived during a leadership transfer that has failed, with their
+        sessions."""
         if not self._held or core.transfer is not None:
             return []
         held, self._held = self._held, {}

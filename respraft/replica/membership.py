@@ -43,7 +43,7 @@ from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check
 from respraft.replica.command_group import Client
 from respraft.replica.conf_change import Action
 from respraft.replica.message import AdminRequest, AdminResponse, ForwardRefusal
-from respraft.replica.reconfiguration import Asker, Executor
+from respraft.replica.reconfiguration import Asker, Reconfigurator
 from respraft.replica.status import Identity, ReplicaMessage
 
 _log: Final = logging.getLogger("respraft.replica")
@@ -70,7 +70,7 @@ class Membership:
         """Begin in the state that the log and the configuration file describe.
 
         Args:
-            identity: Of this node. The id is NOBODY before the node belongs to a cluster.
+            identity: This node's identity. The id is NOBODY before the node belongs to a cluster.
             config: Has `cluster.members` and timeouts.
             core: Has the configurations of the log, and carries changes out.
             send: Queues a message to another node.
@@ -90,7 +90,7 @@ class Membership:
         self._asker = Asker(
             identity.start_counter, park_ms=config.client.park_ms, resend_ms=config.raft.election_timeout_ms
         )
-        self._executor = Executor(core, self._respond)
+        self._reconfigurator = Reconfigurator(core, self._respond)
         self.linked: dict[NodeId, PeerIdentity] = {}
         """The peers to which this node is connected."""
         # The address that each node has given for itself, and the index of the configuration that has it.
@@ -100,7 +100,7 @@ class Membership:
         self._dialled: tuple[object, ...] = ()  # What `_addresses` was computed from.
         self._addresses: dict[NodeId, str] = {}  # The nodes to connect to.
         self._answers: list[Answer] = []
-        self._formation = (
+        self._bootstrap = (
             Bootstrap(identity.node_id, identity.incarnation, config.cluster.members)
             if core.configuration is None and self._listed
             else None
@@ -153,7 +153,7 @@ class Membership:
     @property
     def invited(self) -> tuple[NodeId, ...]:
         """Return the nodes that this leader tries to reach in order to add them."""
-        return tuple(sorted(self._executor.invited))
+        return tuple(sorted(self._reconfigurator.invited))
 
     def adopt(self, node_id: NodeId) -> None:
         """Take an id, which may replace an earlier one while this node is not a member."""
@@ -168,14 +168,14 @@ class Membership:
 
     def form(self) -> None:
         """Form the cluster if this node has to do it and all listed members are connected."""
-        if self._formation is None:
+        if self._bootstrap is None:
             return
         core = self._core
         if core.configuration is not None:
-            self._formation = None  # The cluster has formed.
+            self._bootstrap = None  # The cluster has formed.
             self.refused = None
             return
-        configuration = self._formation.configuration()
+        configuration = self._bootstrap.configuration()
         if configuration is not None:
             _log.info("all %d members are connected: forming the cluster", len(configuration.members))
             core.bootstrap(configuration)
@@ -201,7 +201,7 @@ class Membership:
     # -- Peers ---------------------------------------------------------------------------------------
 
     def check_peer(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
-        """Return why `peer` must be refused, or None; see `formation.check_peer`."""
+        """Return why `peer` must be refused, or None; see `bootstrap.check_peer`."""
         objection = self._objection(peer, newest_life)
         if objection is None and peer.address:
             self._heard[peer.node_id] = (peer.configured_at, peer.address)
@@ -210,7 +210,7 @@ class Membership:
     def _objection(self, peer: PeerIdentity, newest_life: int) -> Objection | None:
         if self.joining or (peer.node_id == self._removed_leader and self._is_linked(peer)):
             return None
-        invited = {member.id: member.incarnation for member in self._executor.invited.values()}
+        invited = {member.id: member.incarnation for member in self._reconfigurator.invited.values()}
         return check_peer(
             self._core.configurations, self._contacts, self.founders, invited, peer, newest_life
         )
@@ -234,24 +234,24 @@ class Membership:
         return type(message) in MESSAGES_OF_LEADERS
 
     def link_up(self, peer: PeerIdentity) -> None:
-        """Take note that this node is connected to `peer`."""
-        if self._formation is not None:
-            self._formation.link_up(peer)
+        """Note that this node is connected to `peer`."""
+        if self._bootstrap is not None:
+            self._bootstrap.link_up(peer)
         self.linked[peer.node_id] = peer
-        self._executor.linked(self.linked)
+        self._reconfigurator.linked(self.linked)
 
     def link_down(self, peer: NodeId) -> None:
-        """Take note that the connection to `peer` has ended."""
-        if self._formation is not None:
-            self._formation.link_down(peer)
+        """Note that the connection to `peer` has ended."""
+        if self._bootstrap is not None:
+            self._bootstrap.link_down(peer)
         self.linked.pop(peer, None)
 
     def link_refused(self, peer: NodeId, text: str, *, removed: bool) -> bool:
-        """Take note that a peer refuses this node. Return whether this node must stop serving clients.
+        """Note that a peer refuses this node. Return whether this node must stop serving clients.
 
         It must stop if it was removed, or if it has no log yet. Otherwise the peer's own log may be behind.
         """
-        self._executor.link_refused(peer, text)
+        self._reconfigurator.link_refused(peer, text)
         if removed:
             self.expel(text)
             return True
@@ -280,9 +280,9 @@ class Membership:
 
     @property
     def _removed_leader(self) -> NodeId:
-        """Return the leader if it was removed and still hands over; else NOBODY.
+        """Return the leader if it was removed and is still transferring leadership; else NOBODY.
 
-        It needs this node's answers until the handover is complete.
+        It needs this node's answers until the leadership transfer is complete.
         """
         leader, configuration = self._core.leader, self._core.configuration
         if leader == NOBODY or configuration is None or configuration.member(leader) is not None:
@@ -315,7 +315,7 @@ class Membership:
         targets = {} if known else dict(self._contacts)
         for configuration in known:
             targets.update({member.id: member.peer for member in configuration.members})
-        targets.update({member.id: member.peer for member in self._executor.invited.values()})
+        targets.update({member.id: member.peer for member in self._reconfigurator.invited.values()})
         if self._removed_leader in self._addresses:
             targets[self._removed_leader] = self._addresses[self._removed_leader]
         targets.update(self._newer_addresses())
@@ -340,7 +340,7 @@ class Membership:
 
     def on_request(self, request: AdminRequest, now_ms: float) -> None:
         """Carry out a change that a node asks for, if this node leads."""
-        self._executor.execute(request, self.linked, now_ms)
+        self._reconfigurator.execute(request, self.linked, now_ms)
 
     def on_response(self, response: AdminResponse) -> None:
         """Take the leader's answer to a change that this node has asked for."""
@@ -348,7 +348,7 @@ class Membership:
 
     def tick(self, now_ms: float) -> None:
         """Check all timeouts."""
-        self._executor.tick(now_ms)
+        self._reconfigurator.tick(now_ms)
         self._answers += self._asker.tick(now_ms)
 
     def flush(self, now_ms: float) -> None:
@@ -368,7 +368,7 @@ class Membership:
 
         Args:
             index: The last applied entry.
-            configuration: Of the applied state.
+            configuration: The configuration of the applied state.
 
         Returns:
             Whether this configuration has removed this node.

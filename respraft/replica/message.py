@@ -7,10 +7,10 @@ from respraft.replica.conf_change import Action
 
 
 class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
-    """Origin to leader: append these payloads, in order.
+    """Proposer to leader: append these payloads, in order.
 
     Without payloads it asks which sequence of `session` the leader expects. The answer is a `ForwardRefusal`.
-    An origin asks this before it sends batches again that may have been lost.
+    A proposer asks this before it sends batches again that may have been lost.
     """
 
     sender: NodeId
@@ -20,7 +20,7 @@ class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
 
 
 class ForwardRefusal(msgspec.Struct, tag=33, array_like=True, frozen=True):
-    """Leader to origin: `offered` is not the next sequence of `session`, but `expected` is.
+    """Leader to proposer: `offered` is not the next sequence of `session`, but `expected` is.
 
     `offered` is 0 if the request had no payloads. `expected` is 0 if the session is unknown, or if the
     sender does not lead. `unreadable` means that the leader cannot read the batch with the expected
@@ -48,7 +48,7 @@ class AdminRequest(msgspec.Struct, tag=34, array_like=True, frozen=True):
 
 
 class TransferRequest(msgspec.Struct, tag=36, array_like=True, frozen=True):
-    """Any node to the leader of `term`: hand leadership over to `to`, or to the best voter (NOBODY).
+    """Any node to the leader of `term`: transfer leadership to `to`, or to the best voter (NOBODY).
 
     There is no answer, because the sender sees who leads. The message is not repeated.
     """
@@ -59,9 +59,9 @@ class TransferRequest(msgspec.Struct, tag=36, array_like=True, frozen=True):
 
 
 class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):
-    """Server to server: something that is no part of the replicated state. The replica never sees it.
+    """Server to server: a bus message, which is not part of the replicated state. The replica never sees it.
 
-    A notice that is lost is not sent again, unless the link comes up anew.
+    A lost message is not sent again, unless the link comes up anew.
     """
 
     sender: NodeId

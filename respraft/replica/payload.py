@@ -43,10 +43,10 @@ PACKED_BYTES_MAX: Final = 256 << 20
 """Larger bodies are neither compressed nor decompressed."""
 
 COMMANDS_MAX: Final = (1 << 20) - 1
-"""Most commands in one batch. Machines number them with 20 bits (`Machine.apply`)."""
+"""Most commands in one batch. State machines number them with 20 bits (`Machine.apply`)."""
 
 PACK_SPARES: Final = 8
-"""A body is compressed only if this saves at least one of so many bytes."""
+"""A body is compressed only if this saves at least one of this many bytes."""
 
 PACK_HASTE: Final = 4
 """LZ4's "acceleration". With 4, random data takes a third of the time, and other data is hardly larger."""

@@ -1,4 +1,4 @@
-"""Bring the commands of this node's clients into the log.
+"""The proposer: gets the commands of this node's clients into the log.
 
 Commands are collected in batches. A batch goes through these states:
 
@@ -33,9 +33,9 @@ from respraft.replica.payload import open_payload
 from respraft.replica.session import Session
 
 OUTSTANDING_MAX: Final = 1
-"""Outstanding batches at a time, unless batches are full. Each batch costs more than its commands. With two,
-50 clients needed 20 % more processor time per command on all nodes together. More would not make a client
-faster, because it waits for one batch at a time."""
+"""Outstanding batches at a time, unless batches are full. Each batch has a fixed cost on every node. More
+batches would not make a client faster, because it waits for one at a time.
+"""
 
 PARKED_SLICE_MS: Final = 50.0
 """While there is no leader, a new batch begins after this time. So commands are refused when `park_ms` is
@@ -135,10 +135,10 @@ class Proposer:
         return None
 
     def submit_rest(self, rest: list[CommandGroup], begun: list[CommandGroup], now_ms: float) -> None:
-        """Put groups into a batch again, because the log entry of theirs has ended early.
+        """Put groups into a batch again, because their log entry has ended early.
 
         Args:
-            rest: These groups come before all others, so nobody waits for ever.
+            rest: These groups come before all others, so nobody starves.
             begun: This one comes last, so a client with much work does not keep others waiting.
             now_ms: Monotonic.
         """

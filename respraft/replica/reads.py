@@ -1,8 +1,8 @@
 """Answer the reads of this node's clients from the local state.
 
-Reads wait for a barrier first (`read_barrier.py`). Then all reads that can run are given to the machine in
-one call per turn. The machine stops when they are too much work for one turn, and the rest runs in the next
-turn.
+Reads wait for a barrier first (`read_barrier.py`). Then all reads that can run are given to the state machine
+in one call per turn. The state machine stops when they are too much work for one turn, and the rest runs in
+the next turn.
 
 The time of a read is the log's time, which this node advances with its own clock (`raft/clock.py`). So TTL
 says the same on all nodes. If a key has expired by that time, but no applied entry is as late, then reads of
@@ -24,7 +24,7 @@ from respraft.replica.state_machine import Machine, Reply
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
 
 
-class Reading:
+class Reads:
     def __init__(
         self,
         *,
@@ -41,7 +41,7 @@ class Reading:
         """Begin without reads.
 
         Args:
-            start_counter: Of this process. Answers to an earlier process are ignored.
+            start_counter: The start counter of this process. Answers to an earlier process are ignored.
             barrier: Has the reads until they can run.
             core: Knows the leader, and confirms barriers if this node leads.
             machine: Has the state.
@@ -197,8 +197,9 @@ def _in_turn(left: list[CommandGroup], due: list[CommandGroup], *, oldest_first:
     """Return groups in the order in which they run when there are too many for one turn.
 
     Small groups come first, so that they do not wait for large ones. The oldest group comes before them in
-    every other turn, so that it runs at some time. It must not come first in each turn: a long read ends the
-    turn each time, and needs many of them."""
+    every other turn, so that it does not starve. It must not come first in each turn: a long read ends the
+    turn each time, and needs many of them.
+    """
     others = sorted([*left[1:], *due], key=_count)
     return [left[0], *others] if oldest_first else [*others, left[0]]
 

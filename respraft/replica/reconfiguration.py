@@ -1,4 +1,4 @@
-"""Change the membership. A client asks any node, and the leader carries the change out.
+"""Reconfiguration: changes the membership. A client asks any node, and the leader carries the change out.
 
     asking node                                      leader
       ask(client, action)
@@ -26,7 +26,8 @@ the request.
 The leader connects to a new member before it changes the configuration. So a wrong address is an error, and
 not a member that nobody can reach. The handshake also provides the incarnation if the action does not have
 it. Until the node is a member, it is *invited*: the leader accepts it although no configuration has it
-(`formation.check_peer`)."""
+(`bootstrap.check_peer`).
+"""
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
@@ -98,7 +99,7 @@ class Asker:
         """Begin without actions.
 
         Args:
-            start_counter: Of this process. Answers to an earlier process are ignored.
+            start_counter: The start counter of this process. Answers to an earlier process are ignored.
             park_ms: How long an action waits for a leader.
             resend_ms: A request is sent again if it has no answer after this time.
         """
@@ -153,7 +154,7 @@ class Asker:
         Args:
             node_id: This node.
             index: The last applied entry.
-            configuration: Of the applied state.
+            configuration: The configuration of the applied state.
         """
         if configuration is None:
             return []
@@ -191,7 +192,7 @@ class Asker:
 class _Invited(msgspec.Struct):
     id: ChangeId
     action: Action
-    strangers: tuple[Member, ...]
+    new_members: tuple[Member, ...]
     deadline_ms: float
 
 
@@ -199,7 +200,7 @@ Respond = Callable[[NodeId, AdminResponse], None]
 """Sends a response to the asking node, which may be this one."""
 
 
-class Executor:
+class Reconfigurator:
     """The leader's part: carries actions out, and connects to new members."""
 
     def __init__(self, core: RaftNode, respond: Respond) -> None:
@@ -214,7 +215,7 @@ class Executor:
     @property
     def invited(self) -> dict[NodeId, Member]:
         """Return the nodes that this leader connects to and accepts although they are not members yet."""
-        return {member.id: member for each in self._invited for member in each.strangers}
+        return {member.id: member for each in self._invited for member in each.new_members}
 
     def execute(self, request: AdminRequest, linked: Mapping[NodeId, PeerIdentity], now_ms: float) -> None:
         """Carry out an action or refuse it. One response follows, now or later.
@@ -247,11 +248,11 @@ class Executor:
                 self._accept(change_id, action)
                 return
             self._check(configuration, action, change_id)
-            strangers = _strangers(configuration, action)
-            if not strangers:
+            new_members = _new_members(configuration, action)
+            if not new_members:
                 self._change(change_id, action, linked)
                 return
-            for member in strangers:
+            for member in new_members:
                 if member.id in self.invited:
                     raise IdUsed(
                         f"node id has already been used in this cluster: another node is being added as "
@@ -259,7 +260,7 @@ class Executor:
                     )
             if len(self._invited) >= ACTIONS_MAX:
                 raise ChangeInProgress("too many changes wait for their nodes to be reached; try again")
-            invited = _Invited(change_id, action, strangers, now_ms + INVITATION_MS)
+            invited = _Invited(change_id, action, new_members, now_ms + INVITATION_MS)
             self._invited.append(invited)
         except ChangeRefused as refusal:
             self._refuse(change_id, refusal)
@@ -275,7 +276,7 @@ class Executor:
     def link_refused(self, peer: NodeId, text: str) -> None:
         """Refuse the actions that need this node, because it refuses the connection."""
         for invited in list(self._invited):
-            for member in invited.strangers:
+            for member in invited.new_members:
                 if member.id == peer:
                     self._drop(invited, Unreachable(f"the node at {member.peer} refuses to be added: {text}"))
 
@@ -284,7 +285,7 @@ class Executor:
         self._enter_term()
         for invited in list(self._invited):
             if now_ms >= invited.deadline_ms:
-                places = ", ".join(f"node {each.id} at {each.peer}" for each in invited.strangers)
+                places = ", ".join(f"node {each.id} at {each.peer}" for each in invited.new_members)
                 self._drop(
                     invited,
                     Unreachable(
@@ -328,7 +329,7 @@ class Executor:
             self._drop(invited, refusal)
 
     def _proceed(self, invited: _Invited, linked: Mapping[NodeId, PeerIdentity]) -> None:
-        for member in invited.strangers:
+        for member in invited.new_members:
             peer = linked.get(member.id)
             if peer is None:
                 return
@@ -389,7 +390,7 @@ def _added_id(configuration: Configuration, action: Action) -> NodeId:
     return member.id if member is not None else action.member.id
 
 
-def _strangers(configuration: Configuration, action: Action) -> tuple[Member, ...]:
+def _new_members(configuration: Configuration, action: Action) -> tuple[Member, ...]:
     wanted = wanted_members(configuration, action)
     return tuple([member for member in wanted if configuration.member(member.id) is None])
 

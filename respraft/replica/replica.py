@@ -1,4 +1,4 @@
-"""The replica: it connects the Raft core, the machine and the clients of one node.
+"""The replica: it connects the Raft core, the state machine and the clients of one node.
 
 The driver calls it in *turns*. First it gives the replica any inputs: `receive`, `submit`, `persisted`,
 `tick` and link events. Then it calls `take_output`, which
@@ -39,7 +39,7 @@ from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.feature_level import LevelRaiser
 from respraft.replica.forwarding import Forwarding
-from respraft.replica.leader import Leading
+from respraft.replica.leader import Leader
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
@@ -51,7 +51,7 @@ from respraft.replica.message import (
 )
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
-from respraft.replica.reads import Reading
+from respraft.replica.reads import Reads
 from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import Effect, Machine
@@ -74,12 +74,12 @@ class Replica:
     """All methods are called on one thread."""
 
     def __init__(self, *, identity: Identity, config: Config, core: RaftNode, machine: Machine) -> None:
-        """Connect a core and a machine of the same data directory.
+        """Connect a core and a state machine of the same data directory.
 
         Args:
-            identity: Of this process.
+            identity: The identity of this process.
             config: This node's configuration.
-            core: Has the log. It returns the committed entries that the machine does not have yet.
+            core: Has the log. It returns the committed entries that the state machine does not have yet.
             machine: Has the state of its last flush.
         """
         self.identity = identity
@@ -87,7 +87,9 @@ class Replica:
         self.samples = Samples([], [], [])
         self._config = config
         self._core = core
-        core.notices_at_once = False  # `Forwarding` tells the core which nodes need to know of a commit.
+        core.reports_commits_at_once = (
+            False  # `Forwarding` tells the core which nodes need to know of a commit.
+        )
         self._machine = machine
         self._now_ms = 0.0  # Monotonic.
         self._messages: list[Outgoing] = []
@@ -100,7 +102,7 @@ class Replica:
         self._write_in_flight = 0  # The number of the log write that is running; 0: none.
         self._durable_messages: list[tuple[NodeId, Message]] = []  # To be sent when this write is durable.
         self.membership = Membership(identity=identity, config=config, core=core, send=self._send)
-        self._origin = Proposer(
+        self._proposer = Proposer(
             identity.node_id,
             identity.nonce,
             client=config.client,
@@ -110,7 +112,7 @@ class Replica:
         self._applier = Applier(
             node_id=identity.node_id,
             machine=machine,
-            origin=self._origin,
+            proposer=self._proposer,
             counters=self.counters,
             level_max=identity.level,
         )
@@ -119,12 +121,12 @@ class Replica:
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.
         self._lives_in_log = lives_in(core.log.iterate(self._applier.index + 1))
-        self.leading = Leading(
+        self.leading = Leader(
             core=core, applier=self._applier, machine=machine, raft=config.raft, counters=self.counters
         )
         self._forwarding = Forwarding(
             core=core,
-            origin=self._origin,
+            proposer=self._proposer,
             leading=self.leading,
             send=self._send,
             counters=self.counters,
@@ -134,7 +136,7 @@ class Replica:
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
-        self._reading = Reading(
+        self._reads = Reads(
             start_counter=identity.start_counter,
             barrier=self._barrier,
             core=core,
@@ -154,7 +156,7 @@ class Replica:
         self._core.clock.observe(monotonic_ms, wall_ms)
 
     def resume(self) -> None:
-        """Take note that this process was paused. Inputs before the next tick may have waited since then."""
+        """Note that this process was paused. Inputs before the next tick may have waited since then."""
         self._core.clock.resume()
 
     def tick(self) -> None:
@@ -168,7 +170,7 @@ class Replica:
         self.leading.refresh()  # The tick may have ended this node's leadership.
         self.leading.append_time(self._now_ms)
         self._level_raiser.tick(self._applier.level, self.membership.linked)
-        self._answers += self._origin.tick(core.leader, core.term, self._now_ms)
+        self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
         self.membership.tick(self._now_ms)
 
@@ -183,7 +185,7 @@ class Replica:
             return refusal
         group.arrived_ms = self._now_ms
         if group.writes:
-            return self._origin.submit(group, self._now_ms)
+            return self._proposer.submit(group, self._now_ms)
         if group.stale:
             self._barrier.submit_stale(group)
         else:
@@ -191,8 +193,8 @@ class Replica:
         return None
 
     def follows_since(self, since_ms: float) -> bool:
-        """Tell whether this node has not led since a monotonic time; see `Reading.follows_since`."""
-        return self._reading.follows_since(since_ms)
+        """Tell whether this node has not led since a monotonic time; see `Reads.follows_since`."""
+        return self._reads.follows_since(since_ms)
 
     @property
     def compat(self) -> Compat:
@@ -207,22 +209,22 @@ class Replica:
     @property
     def gathers(self) -> bool:
         """Return whether another command with writes needs no turn; see `Proposer.gathers`."""
-        return self._origin.gathers
+        return self._proposer.gathers
 
     def withdraw(self, client: Client) -> bool:
         """Remove a client's group if that is still possible; see `Proposer.withdraw`."""
-        return self._origin.withdraw(client)
+        return self._proposer.withdraw(client)
 
     def client_gone(self, client: Client) -> None:
         """Drop the reads of a client that has disconnected. Its writes are still executed."""
-        self._reading.forget(client)
+        self._reads.forget(client)
 
     def receive(self, sender: NodeId, incarnation: int, message: ReplicaMessage) -> None:
         """Handle a message of a peer.
 
         Args:
             sender: The peer, as the handshake has identified it.
-            incarnation: Of its data directory.
+            incarnation: The incarnation of its data directory.
             message: What it has sent.
 
         Raises:
@@ -240,18 +242,18 @@ class Replica:
         elif isinstance(message, AdminResponse):
             self.membership.on_response(message)
         elif isinstance(message, TransferRequest):
-            self.leading.handover.on_request(self._core, message, self._now_ms)
+            self.leading.transfer.on_request(self._core, message, self._now_ms)
         else:
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
-                self._reading.on_response(message, self._now_ms)
+                self._reads.on_response(message, self._now_ms)
 
     def persisted(self, number: int) -> list[Outgoing]:
-        """Take note that log write `number` is durable. Return the messages that can be sent now."""
+        """Note that log write `number` is durable. Return the messages that can be sent now."""
         assert number == self._write_in_flight, "writes complete one at a time, in order"
         self._write_in_flight = 0
         if self._installing is not None:
-            self._go_over(self._installing)  # First, because the core returns later entries next.
+            self._switch_state(self._installing)  # First, because the core returns later entries next.
         self._core.persisted(number)
         self._again = self._core.due  # For a write that completes within a turn.
         term = self._core.term
@@ -269,26 +271,26 @@ class Replica:
     def give_up_state(self) -> None:
         """Serve no clients until a snapshot has replaced the state of this node, which is wrong."""
         self.snapshots.state_is_wrong = True
-        self._answers += self._origin.refuse_waiting(Refusal.LOADING)
+        self._answers += self._proposer.refuse_waiting(Refusal.LOADING)
         self._answers += self._barrier.refuse_all(Refusal.LOADING)
-        self._answers += self._reading.refuse_left(Refusal.LOADING)
+        self._answers += self._reads.refuse_left(Refusal.LOADING)
 
     def link_up(self, peer: PeerIdentity) -> None:
-        """Take note that this node is connected to `peer`."""
+        """Note that this node is connected to `peer`."""
         self.membership.link_up(peer)
-        self._origin.link_restored(peer.node_id)
+        self._proposer.link_restored(peer.node_id)
 
     def link_down(self, peer: NodeId) -> None:
-        """Take note that the link to `peer` has ended. The last messages may be lost."""
+        """Note that the link to `peer` has ended. The last messages may be lost."""
         self.membership.link_down(peer)
         self._core.peer_unreachable(peer)
 
     def peer_gone(self, peer: NodeId) -> None:
-        """Take note that the process of `peer` has ended."""
+        """Note that the process of `peer` has ended."""
         self._core.peer_gone(peer)
 
     def transfer_leadership(self, to: NodeId, client: Client) -> None:
-        """Hand leadership over to `to`, or to the best voter (NOBODY).
+        """Transfer leadership to `to`, or to the best voter (NOBODY).
 
         When that has ended, `client` gets the id of the new leader, or `Refusal.NOT_HANDED_OVER`.
 
@@ -296,7 +298,7 @@ class Replica:
             NotLeader: This node does not lead.
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
-        self.leading.handover.begin(self._core, to, client, self._now_ms)
+        self.leading.transfer.begin(self._core, to, client, self._now_ms)
 
     def ask_for_transfer(self, to: NodeId, client: Client) -> None:
         """Do the same as `transfer_leadership`, but on any node: a follower asks the leader.
@@ -305,10 +307,10 @@ class Replica:
             NotLeader: No leader is known.
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
-        self._messages += self.leading.handover.ask(self._core, to, client, self._now_ms)
+        self._messages += self.leading.transfer.ask(self._core, to, client, self._now_ms)
 
     def refused(self, peer: NodeId, text: str, *, removed: bool) -> None:
-        """Take note that a peer refuses this node; see `Membership.link_refused`."""
+        """Note that a peer refuses this node; see `Membership.link_refused`."""
         if self.membership.link_refused(peer, text, removed=removed):
             self._serve_nobody(Refusal.OUTCOME_UNKNOWN)
 
@@ -329,7 +331,7 @@ class Replica:
         """Take the id that a cluster has given to this node. The node has not taken part in anything yet."""
         self.identity = msgspec.structs.replace(self.identity, node_id=node_id)
         self._core.adopt(node_id)
-        self._origin.adopt(node_id)
+        self._proposer.adopt(node_id)
         self._applier.adopt(node_id)
         self.membership.adopt(node_id)
 
@@ -351,11 +353,11 @@ class Replica:
         self._again = False
         self.membership.form()
         self.leading.refresh()
-        self._answers += self.leading.handover.look(core, self._now_ms)
+        self._answers += self.leading.transfer.look(core, self._now_ms)
         self._forwarding.release()
         if core.transfer is None:
-            self._origin.flush(core.leader, core.term, self._now_ms)
-        self._reading.ask(self._now_ms)
+            self._proposer.flush(core.leader, core.term, self._now_ms)
+        self._reads.ask(self._now_ms)
         self.membership.flush(self._now_ms)
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
@@ -371,15 +373,15 @@ class Replica:
         ready, self._ready = self._ready, None
         assert ready is not None, "a turn has been taken"
         for number, index in ready.reads:
-            self._reading.confirmed(number, index, self._now_ms)
+            self._reads.confirmed(number, index, self._now_ms)
         for number in ready.reads_refused:
-            self._reading.confirmed(number, 0, self._now_ms)
+            self._reads.confirmed(number, 0, self._now_ms)
         if ready.committed:
             self._apply(ready.committed)
         if self.membership.applied(self._applier.index, self._applier.configuration):
             self._serve_nobody(Refusal.NO_CLUSTER)  # All batches that could be applied are applied.
         if not self.snapshots.state_is_wrong:
-            self._answers += self._reading.answer(self._now_ms)
+            self._answers += self._reads.answer(self._now_ms)
         self._answers += self.membership.take_answers()
         answers, self._answers = self._answers, []
         effects, self._effects = self._effects, ()
@@ -392,8 +394,8 @@ class Replica:
             len(ready.committed),
             effects,
             effects_missed,
-            self._again or self._reading.again or ready.more or bool(self._messages),
-            self._origin.holding or self._barrier.holding,
+            self._again or self._reads.again or ready.more or bool(self._messages),
+            self._proposer.holding or self._barrier.holding,
             self.snapshots.flush_due(),
             ready.snapshots,
             targets,
@@ -429,12 +431,12 @@ class Replica:
     @property
     def has_session(self) -> bool:
         """Return whether this process's session is open. Its entry follows all that preceded the start."""
-        return self._origin.session != 0
+        return self._proposer.session != 0
 
     @property
     def congested(self) -> bool:
         """Return whether so much is in flight that client sockets should not be read."""
-        return self._origin.congested
+        return self._proposer.congested
 
     def status(self) -> ReplicaStatus:
         """Return the present status."""
@@ -444,14 +446,14 @@ class Replica:
             applied_term=self._applier.term,
             durable=self.snapshots.durable,
             log_time_ms=self._applier.log_time_ms,
-            session=self._origin.session,
-            outstanding=self._origin.outstanding,
-            refused_total=self._origin.refused_total,
-            lost_total=self._origin.lost_total,
-            in_flight_bytes=self._origin.in_flight_bytes,
+            session=self._proposer.session,
+            outstanding=self._proposer.outstanding,
+            refused_total=self._proposer.refused_total,
+            lost_total=self._proposer.lost_total,
+            in_flight_bytes=self._proposer.in_flight_bytes,
             reads_waiting=self._barrier.waiting,
-            handovers_begun=self.leading.handover.begun_total,
-            handovers_done=self.leading.handover.done_total,
+            transfers_begun=self.leading.transfer.begun_total,
+            transfers_done=self.leading.transfer.done_total,
             skew_ms=self._core.clock.skew_ms,
             loading=self._loading or self.snapshots.state_is_wrong,
             state_is_wrong=self.snapshots.state_is_wrong,
@@ -469,7 +471,9 @@ class Replica:
         self._messages.append((to, message))
 
     def _deliver(self, session: Index, payloads: list[bytes]) -> None:
-        self._forwarding.deliver(session, payloads)  # `Forwarding` needs the origin, so it is created later.
+        self._forwarding.deliver(
+            session, payloads
+        )  # `Forwarding` needs the proposer, so it is created later.
 
     def _closed(self) -> Refusal | None:
         """Return why this node refuses all commands, or None."""
@@ -481,20 +485,20 @@ class Replica:
 
     def _serve_nobody(self, outstanding: Refusal) -> None:
         """Refuse all waiting clients, because this node has no place in the cluster."""
-        self._answers += self._origin.refuse_waiting(Refusal.NO_CLUSTER)
-        self._answers += self._origin.refuse_outstanding(outstanding)
+        self._answers += self._proposer.refuse_waiting(Refusal.NO_CLUSTER)
+        self._answers += self._proposer.refuse_outstanding(outstanding)
         self._answers += self._barrier.refuse_all(Refusal.NO_CLUSTER)
 
-    def _go_over(self, install: InstallSnapshot) -> None:
+    def _switch_state(self, install: InstallSnapshot) -> None:
         """Replace the state by a snapshot that the log has named.
 
         If the snapshot contains batches of this node's clients, their replies are lost, and the clients are
         told so. Reads that wait for an index need no special care."""
         self._installing = None
         self._effects_missed = True
-        self.snapshots.go_over(install)
+        self.snapshots.switch_state(install)
         node_id = self.identity.node_id
-        answers, groups = self._origin.installed(self._applier.sessions.of(node_id), self._now_ms)
+        answers, groups = self._proposer.installed(self._applier.sessions.of(node_id), self._now_ms)
         self.counters.replies_lost += len(answers)
         self._answers += answers
         for group in groups:
@@ -504,7 +508,7 @@ class Replica:
     def _apply(self, entries: list[Entry]) -> None:
         """Apply entries. Remove those from the list that have to wait for another turn."""
         applier = self._applier
-        session = self._origin.session
+        session = self._proposer.session
         answers, self._effects = applier.apply(entries, self._now_ms, self.samples)
         self._answers += answers
         self._core.applied(applier.index)
@@ -513,10 +517,10 @@ class Replica:
             self._core.log.hand_back()
             self._again = True
         self.snapshots.applied(entries)
-        if self._origin.session != session or self._origin.can_go:
+        if self._proposer.session != session or self._proposer.can_go:
             self._again = True  # Waiting batches can leave now.
         if self._loading and self._core.commit_index - applier.index <= LOADING_ENTRIES:
             self._loading = False
 
     def _read_at_entry(self, group: CommandGroup) -> Refusal | None:
-        return self._origin.submit(group, self._now_ms)
+        return self._proposer.submit(group, self._now_ms)

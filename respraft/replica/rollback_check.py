@@ -1,8 +1,8 @@
-"""Find nodes that run on an older copy of their data directory.
+"""Rollback check: finds nodes that run on an older copy of their data directory.
 
 This happens when a directory is restored from a backup, or when a virtual machine is set back to a snapshot.
 Such a node lacks log entries and votes that it has confirmed. If it took part, the cluster could lose
-acknowledged writes. So its peers refuse it (`formation.check_peer`).
+acknowledged writes. So its peers refuse it (`bootstrap.check_peer`).
 
 Each process of a node is one *life*. A life is identified by the nonce of its session (`session.py`), which
 contains the start counter of the data directory. The replicated state has the newest nonce of each member. A

@@ -1,13 +1,13 @@
-"""Flush the state, cut the log, send snapshots to peers, and install a snapshot of a peer.
+"""Flush the state, compact the log, send snapshots to peers, and install a snapshot of a peer.
 
-    a flush is due ──Outcome.flush──> another thread flushes ──flushed()──> the next log write cuts the log
+    flush due ──Outcome.flush──> another thread flushes ──flushed()──> the next write compacts the log
 
-    a peer needs entries that were cut off ──Outcome.snapshots──> begun(), the snapshot is sent, ended()
+    a peer needs entries that were compacted ──Outcome.snapshots──> begun(), the snapshot is sent, ended()
 
     the state is wrong ──> nothing is applied until a snapshot of another node has replaced it
 
 One flush runs at a time. It covers the entries that were applied when it began. `Compaction` decides when the
-state is flushed, and how far the log is cut.
+state is flushed, and how far the log is compacted.
 """
 
 import logging
@@ -38,7 +38,7 @@ class Snapshots:
         applier: Applier,
         counters: ReplicaCounters,
     ) -> None:
-        """Cut the log as far as the state on disk allows."""
+        """Compact the log as far as the state on disk allows."""
         self._config = config
         self._core = core
         self._machine = machine
@@ -60,12 +60,12 @@ class Snapshots:
     # Flushing
 
     def want_flush(self, *, cut_all: bool = True) -> None:
-        """Flush the state soon. `cut_all`: cut the log as far as no peer needs it, without a margin."""
+        """Flush the state soon. `cut_all`: compact the log as far as no peer needs it, without a margin."""
         self._wanted = True
         self._cut_wanted |= cut_all
 
     def flushed(self) -> None:
-        """Take note that a flush is complete, and cut the log."""
+        """Note that a flush is complete, and compact the log."""
         assert self._under_way, "no flush was begun"
         self._under_way = False
         self._counters.flushes += 1
@@ -87,7 +87,7 @@ class Snapshots:
         return flush
 
     def applied(self, entries: Sequence[Entry]) -> None:
-        """Take note that these entries have been applied."""
+        """Note that these entries have been applied."""
         self._compaction.applied(entries)
 
     # Comparing
@@ -108,14 +108,14 @@ class Snapshots:
     # Transfers to peers
 
     def begun(self, peer: NodeId, index: Index) -> None:
-        """Take note that `peer` is being sent a snapshot which contains at least the entries up to `index`.
+        """Note that `peer` is being sent a snapshot which contains at least the entries up to `index`.
 
         Several peers may get the same snapshot. The log entries after `index` are kept, within a limit.
         """
         self._compaction.transfer_begun(peer, index)
 
     def ended(self, peer: NodeId) -> None:
-        """Take note that the transfer to `peer` has ended, successfully or not.
+        """Note that the transfer to `peer` has ended, successfully or not.
 
         If the peer still needs a snapshot, the next turn may ask for one. So after a failure, the driver
         waits before it calls this.
@@ -125,7 +125,7 @@ class Snapshots:
 
     # Installing
 
-    def go_over(self, install: InstallSnapshot) -> None:
+    def switch_state(self, install: InstallSnapshot) -> None:
         """Replace this node's state by a snapshot that has arrived and is named in the log."""
         point = install.point
         self._machine.restore(install.state)

@@ -1,12 +1,13 @@
-"""The machine: it has the replicated state, and runs the commands of the log on it.
+"""The state machine protocol: it has the replicated state, and runs the commands of the log on it.
 
-The Redis keyspace is one machine (`engine/state_machine.py`). The library makes machines of its users'
-objects (`library/adapter.py`). The replica knows only this Protocol.
+The Redis keyspace is one state machine (`engine/state_machine.py`). The library makes state machines of its
+users' objects (`library/adapter.py`). The replica knows only this Protocol.
 
-A machine must ensure:
+A state machine must ensure:
 
 * **Determinism.** Replies, effects and the state after `apply` depend only on the arguments and on the state
-  before. A machine must not use a clock, its own random numbers, the order of a set, or object addresses.
+  before. A state machine must not use a clock, its own random numbers, the order of a set, or object
+  addresses.
 * **Atomic runs.** All changes since the last `commit` are stored in one piece with the `meta` values. After a
   crash, the state may be older, because the Raft log has the newer entries. But it is always the state at a
   `commit`.
@@ -20,7 +21,7 @@ from typing import Any, Final, Protocol, TypeAlias
 from respraft.watchdog.activity import Activity
 
 META_PREFIX: Final = b"m"
-"""First byte of the store keys under which a machine stores the `meta` values of `commit`."""
+"""First byte of the store keys under which a state machine stores the `meta` values of `commit`."""
 
 Command: TypeAlias = list[bytes]
 """A command's name and arguments, as the client sent them."""
@@ -31,8 +32,8 @@ DatabaseCommand: TypeAlias = tuple[int, Command]
 Reply: TypeAlias = Any
 """A reply. The replica does not look into it."""
 Effect: TypeAlias = Any
-"""Something that a command reports in addition to its reply, for example a key event. The replica does not
-look into it."""
+"""Something that a command reports in addition to its reply, for example a keyspace notification. The replica
+does not look into it."""
 
 
 class Machine(Protocol):
@@ -45,7 +46,8 @@ class Machine(Protocol):
 
     @property
     def activity(self) -> Activity:
-        """Return the record of what is running. The caller notes entries, and the machine its commands."""
+        """Return the record of what is running. The caller notes entries, and the state machine its
+        commands."""
         ...
 
     def use_level(self, level: int) -> None:
@@ -114,7 +116,7 @@ class Machine(Protocol):
         """Have `commit` return effects of these kinds from now on, and no others.
 
         Args:
-            kinds: A sum of constants that the machine defines; 0 as long as this was not called.
+            kinds: A sum of constants that the state machine defines; 0 as long as this was not called.
         """
         ...
 
@@ -130,7 +132,7 @@ class Machine(Protocol):
         """Return the newest `meta` value of `key`; None: there is none.
 
         Its store key is `META_PREFIX` and `key`, so that the values of a snapshot can be read without a
-        machine."""
+        state machine."""
         ...
 
     def read(self, commands: Sequence[DatabaseCommand], log_time_ms: int, now_ms: int) -> list[Reply] | None:
@@ -147,7 +149,7 @@ class Machine(Protocol):
         ...
 
     def next_expiry(self) -> int | None:
-        """Return the earliest deadline of a key (Unix ms), or an earlier time; None: there is none."""
+        """Return the earliest expire time (Unix ms), or an earlier time; None: there is none."""
         ...
 
     def flush(self) -> None:
@@ -159,8 +161,8 @@ class Machine(Protocol):
 
         Returns:
             A function that completes the flush. It takes long, and is called on another thread while the
-            machine is in use. None: a flush is not possible now, for a reason that was logged. Nothing is
-            lost, but the log cannot be cut.
+            state machine is in use. None: a flush is not possible now, for a reason that was logged. Nothing
+            is lost, but the log cannot be compacted.
         """
         ...
 
@@ -168,7 +170,7 @@ class Machine(Protocol):
         """Replace the state by a snapshot of another node.
 
         Args:
-            state: The opened snapshot: a store of the same kind as the machine was created with.
+            state: The opened snapshot: a store of the same kind as the state machine was created with.
         """
         ...
 

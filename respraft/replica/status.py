@@ -105,8 +105,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     lost_total: int  # Batches whose clients were told that the outcome is unknown.
     in_flight_bytes: int
     reads_waiting: int
-    handovers_begun: int  # Since the start.
-    handovers_done: int  # How many of them ended with another leader.
+    transfers_begun: int  # Since the start.
+    transfers_done: int  # How many of them ended with another leader.
     skew_ms: float  # Largest difference between a known clock and the median.
     loading: bool
     state_is_wrong: bool  # Included in `loading`. The node waits for a snapshot (`Snapshots.state_is_wrong`).

@@ -86,7 +86,7 @@ def no_cluster(text: str) -> ReplyError:
     return ReplyError("NOCLUSTER", text)
 
 
-# Errors for clients that have not logged in, with the texts of Redis 7.0.
+# Errors for clients that are not authenticated, with the texts of Redis 7.0.
 
 
 def not_authenticated() -> ReplyError:
@@ -193,20 +193,20 @@ def database_out_of_range() -> ReplyError:
     return ReplyError("ERR", "DB index is out of range")
 
 
-def quoted(word: bytes) -> str:
+def quoted(argument: bytes) -> str:
     """Return an argument as Redis shows it in the text of an error: up to the first NUL byte."""
-    return _text(_until_nul(word))
+    return _text(_until_nul(argument))
 
 
-def _quotable(word: bytes) -> str:
-    return _text(_until_nul(word)[:QUOTED_ARGUMENTS_BYTES_MAX])
+def _quotable(argument: bytes) -> str:
+    return _text(_until_nul(argument)[:QUOTED_ARGUMENTS_BYTES_MAX])
 
 
-def _until_nul(word: bytes) -> bytes:
+def _until_nul(argument: bytes) -> bytes:
     # Redis uses %s in C, which ends at the first NUL byte.
-    return word.partition(b"\0")[0]
+    return argument.partition(b"\0")[0]
 
 
-def _text(word: bytes) -> str:
+def _text(argument: bytes) -> str:
     # `replies.py` encodes the text in the same way, so that the client receives its own bytes.
-    return word.decode("utf-8", "surrogateescape")
+    return argument.decode("utf-8", "surrogateescape")

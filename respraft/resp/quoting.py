@@ -9,12 +9,12 @@ _ESCAPES: Final = ((b"\\\\", b"\0"), (b"\\x07", b"\\a"), (b"\\x08", b"\\b"), (b'
 
 def quote(args: Iterable[bytes]) -> bytes:
     """Return the arguments of a command in quotes. The result has only printable ASCII characters."""
-    return b" ".join([b'"%b"' % _escaped(word) for word in args])
+    return b" ".join([b'"%b"' % _escaped(argument) for argument in args])
 
 
-def _escaped(word: bytes) -> bytes:
-    text = word.decode("latin-1").encode("unicode_escape")
-    if len(text) > len(word) or b'"' in word:
+def _escaped(argument: bytes) -> bytes:
+    text = argument.decode("latin-1").encode("unicode_escape")
+    if len(text) > len(argument) or b'"' in argument:
         for old, new in _ESCAPES:
             text = text.replace(old, new)
     return text

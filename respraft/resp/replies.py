@@ -146,7 +146,7 @@ class NullArray:
 
 
 class Later(NullArray):
-    """A read has found nothing. If its client waits, the read goes on as another command."""
+    """A read has found nothing. If its client blocks, the read is retried as another command."""
 
     __slots__ = ("args",)
 
@@ -242,7 +242,7 @@ def checksum(replies: list[Reply], value: int) -> int:
 
 
 def push_header(count: int, protocol: int) -> bytes:
-    """Return the beginning of a `Push` with so many items."""
+    """Return the beginning of a `Push` with this many items."""
     return b"%b%d\r\n" % (b">" if protocol == RESP3 else b"*", count)
 
 
@@ -285,9 +285,9 @@ def encode_strings(reply: Reply) -> Reply:
 
 def _append_all(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None:
     # `parts.append` has no shorter name here, because mypyc compiles the method call to a few instructions.
-    # A loop over a list takes half as long as one over any sequence.
+    # A loop over a list is faster than one over any sequence.
     listed: list[Any] = replies if type(replies) is list else list(replies)
-    # The line break behind a string goes with the next header. So there are fewer parts.
+    # The line break after a string goes with the next header. So there are fewer parts.
     open_string = False
     for reply in listed:
         if type(reply) is bytes:
@@ -321,11 +321,11 @@ def _append_array(parts: list[bytes], reply: Sequence[Reply], protocol: int) -> 
 
 def _append_map(parts: list[bytes], reply: dict[Reply, Reply], protocol: int) -> None:
     parts.append(b"*%d\r\n" % (2 * len(reply)) if protocol == RESP2 else b"%%%d\r\n" % len(reply))
-    words: list[Reply] = []
+    flat: list[Reply] = []
     for name, value in reply.items():
-        words.append(name)
-        words.append(value)
-    _append_all(parts, words, protocol)
+        flat.append(name)
+        flat.append(value)
+    _append_all(parts, flat, protocol)
 
 
 def _append_set(parts: list[bytes], reply: SetReply, protocol: int) -> None:
@@ -338,11 +338,11 @@ def _append_pairs(parts: list[bytes], reply: Pairs, protocol: int) -> None:
         _append_array(parts, reply.items, protocol)
         return
     parts.append(b"*%d\r\n" % (2 * len(reply.items)))
-    words: list[Reply] = []
+    flat: list[Reply] = []
     for name, value in reply.items:
-        words.append(name)
-        words.append(_digits(value) if type(value) is float else value)
-    _append_all(parts, words, protocol)
+        flat.append(name)
+        flat.append(_digits(value) if type(value) is float else value)
+    _append_all(parts, flat, protocol)
 
 
 def _append_pair_map(parts: list[bytes], reply: PairMap, protocol: int) -> None:
@@ -411,7 +411,7 @@ def _append_float(parts: list[bytes], reply: float, protocol: int) -> None:
 
 def _digits(number: float) -> bytes:
     if 0 < abs(number) < _WHOLE_MAX and (whole := int(number)) == number:
-        return b"%d" % whole  # Takes half as long.
+        return b"%d" % whole  # Faster than formatting a float.
     # As in Redis 7.0, which sends 0.1 as 0.10000000000000001.
     return b"%.17g" % number
 

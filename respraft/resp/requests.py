@@ -1,6 +1,6 @@
 """Parse requests: turn the bytes that a client sends into commands.
 
-A command is an array of bulk strings, or one line of words (*inline*, for people who use telnet):
+A command is an array of bulk strings, or one line of arguments (*inline*, for people who use telnet):
 
     *2 \\r\\n  $3 \\r\\n GET \\r\\n  $5 \\r\\n hello \\r\\n
     GET hello \\r\\n
@@ -8,9 +8,9 @@ A command is an array of bulk strings, or one line of words (*inline*, for peopl
 There are two parsers, which return the same commands (a test compares them):
 
 * **The fast parser** splits the received bytes at line ends, and compares all announced lengths with the real
-  ones. This takes half a microsecond for each command. It handles complete commands as client libraries write
-  them, which is nearly everything. If anything is unusual, for example a line end within a value, it returns
-  nothing and leaves the bytes to the other parser.
+  ones. It handles complete commands as client libraries write them, which is nearly everything. If anything
+  is unusual, for example a line end within a value, it returns nothing and leaves the bytes to the other
+  parser.
 * **The exact parser** works step by step. It handles everything else, and a command whose end has not
   arrived. It detects invalid requests, and reports them with the texts of Redis 7.0. A large value is copied
   twice, into the buffer and out of it, however many pieces it arrives in.
@@ -35,7 +35,8 @@ _PARTS_A_STEP: Final = 4
 
 _LARGE_BYTES: Final = 2048
 """Received bytes of at least this size may be one command with a large value. Searching the value for line
-ends would take 8 us for 10 KB, which is a tenth of the leader's work for such a SET."""
+ends would be a noticeable part of the work for such a SET.
+"""
 
 _HEADER_END_MAX: Final = len(b"*1024\r")
 
@@ -44,8 +45,8 @@ _ARRAY: Final = ord("*")
 _CANONICAL_INTEGER: Final = re.compile(rb"-?[1-9][0-9]{0,18}|0")
 _INT64_MIN: Final = -(1 << 63)
 
-# One word of an inline command: plain bytes, and then an optional quoted part, which ends the word.
-_INLINE_WORD: Final = re.compile(
+# One argument of an inline command: plain bytes, and then an optional quoted part, which ends the argument.
+_INLINE_ARGUMENT: Final = re.compile(
     rb"""
     \s*+ ([^ \n\r\t"']*+)
     (?: "((?:\\.|[^"\\])*+)" (?=\s|\Z) | '((?:\\'|[^'])*+)' (?=\s|\Z) | (?=[ \n\r\t]|\Z) )
@@ -62,15 +63,15 @@ _NOTHING_BYTES_A_STEP: Final = 128
 _INLINE_ESCAPE: Final = re.compile(rb"\\(x[0-9a-fA-F]{2}|.)", re.DOTALL)
 _ESCAPED_LETTERS: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
-_HTTP_WORDS: Final = (b"post", b"host:")
+_HTTP_NAMES: Final = (b"post", b"host:")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestLimits:
-    """Limits for the requests of a client. Before the client has logged in, lower limits apply."""
+    """Limits for the requests of a client. Before the client has authenticated, lower limits apply."""
 
     arguments_max: int
-    """Maximum number of words in one command, including its name."""
+    """Maximum number of arguments in one command, including its name."""
 
     bulk_bytes_max: int
     """Maximum size of one argument."""
@@ -82,7 +83,7 @@ class RequestLimits:
     """Maximum length of a header, which is a type byte and a number."""
 
     authenticated: bool = True
-    """False: error texts say that the limit is for clients that have not logged in."""
+    """False: error texts say that the limit is for unauthenticated clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +119,7 @@ class RequestParser:
         self.limits = limits
         self.error: ProtocolViolation | None = None
         self.steps = 0
-        """Work so far. One step is the work for a small command, 0.5 to 1 us."""
+        """Work so far. One step is the work for a small command."""
         self._buffer = bytearray()
         self._position = 0  # The buffer is parsed up to here.
         self._arguments: list[bytes] = []  # Arguments of the current command.
@@ -228,9 +229,9 @@ class RequestParser:
             if self._position == len(self._buffer):
                 return None
             if self._buffer[self._position] != _ARRAY:
-                words = self._take_inline()
-                if words is None or words:
-                    return words
+                args = self._take_inline()
+                if args is None or args:
+                    return args
                 self._skip_nothing()
                 continue
             start = self._position
@@ -245,7 +246,7 @@ class RequestParser:
         return self._take_arguments()
 
     def _skip_nothing(self) -> None:
-        """Skip empty lines and arrays. A regular expression needs 5 ns for each of them, and a loop 1 us."""
+        """Skip empty lines and arrays. A regular expression is far faster than a loop."""
         found = _NOTHING.match(self._buffer, self._position)
         assert found is not None, "the expression also matches an empty text"
         self.steps += (found.end() - self._position) // _NOTHING_BYTES_A_STEP
@@ -326,15 +327,15 @@ class RequestParser:
                 self._refuse("too big inline request")
             return None
         self._position = end + 1
-        words = split_inline(bytes(self._buffer[start:end]).removesuffix(b"\r"))
-        if words is None:
+        args = split_inline(bytes(self._buffer[start:end]).removesuffix(b"\r"))
+        if args is None:
             self._refuse("unbalanced quotes in request")
             return None
-        if words and words[0].lower() in _HTTP_WORDS:
+        if args and args[0].lower() in _HTTP_NAMES:
             # An attacker may make a browser send an HTTP request with commands in it to this port.
             self.error = ProtocolViolation("Possible SECURITY ATTACK detected: HTTP on the client port", None)
             return None
-        return words
+        return args
 
     def _refuse(self, text: str) -> None:
         violation = f"Protocol error: {text}"
@@ -351,16 +352,16 @@ class RequestParser:
 
 
 def split_inline(line: bytes) -> list[bytes] | None:
-    """Return the words of an inline command, or None if a quote is missing.
+    """Return the arguments of an inline command, or None if a quote is missing.
 
-    A word may end with a quoted part: "..." with the escapes \\n \\r \\t \\b \\a \\xHH, or '...' with \\'
-    only. After the closing quote there must be white space.
+    An argument may end with a quoted part: "..." with the escapes \\n \\r \\t \\b \\a \\xHH, or '...' with
+    \\' only. After the closing quote there must be white space.
     """
-    words: list[bytes] = []
+    args: list[bytes] = []
     position = 0
     length = len(line.rstrip())
     while position < length:
-        match = _INLINE_WORD.match(line, position)
+        match = _INLINE_ARGUMENT.match(line, position)
         if match is None:
             return None
         plain, double, single = match.groups()
@@ -368,9 +369,9 @@ def split_inline(line: bytes) -> list[bytes] | None:
             plain += _INLINE_ESCAPE.sub(_unescaped, double)
         elif single is not None:
             plain += single.replace(b"\\'", b"'")
-        words.append(plain)
+        args.append(plain)
         position = match.end()
-    return words
+    return args
 
 
 def _split_one(data: bytes) -> list[bytes] | None:
@@ -405,7 +406,7 @@ def _split_mixed(parts: list[bytes]) -> tuple[list[list[bytes]], int]:
         if end > len(parts):
             break
         if parts[end : end + 1] == [header]:  # Between MULTI and EXEC, many commands may be as long.
-            column = parts[start : start + _ALIKE_MAX * lines : lines]
+            column = parts[start : start + _UNIFORM_MAX * lines : lines]
             alike = min(column.count(header), (len(parts) - start) // lines)
             if column[:alike].count(header) == alike:
                 end = start + alike * lines
@@ -467,8 +468,8 @@ class _LengthByHeader(dict[bytes, int]):
 _FEW: Final = 8
 """With so few values, a plain loop is faster."""
 
-_ALIKE_MAX: Final = 16
-"""Commands with equally many words that are taken at once from a mixed pipeline."""
+_UNIFORM_MAX: Final = 16
+"""The most uniform commands that are taken at once from a mixed pipeline."""
 
 _PARTS_BY_HEADER: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, _SPLIT_ARGUMENTS_MAX + 1)}
 _KNOWN: Final = 1024

@@ -70,7 +70,7 @@ class DataDirectory:
 class _SteadyFile(io.FileIO):
     """A file that is synced again and again while it is written.
 
-    Otherwise the kernel gathers gigabytes, and writes them at once. The log of a node on the same disk then
+    Otherwise the kernel buffers gigabytes, and writes them at once. The log of a node on the same disk then
     waits for seconds.
     """
 

@@ -205,7 +205,7 @@ class RocksLog(LogStore):
         batch.put(log_record.KEY_COUNTER, log_record.encode_counter(counter))
         begin_ns = self._write_began_ns = time.perf_counter_ns()
         try:
-            # Two calls, because rocksdict releases the interpreter lock only in the second one. With a synced
+            # Two calls, because rocksdict releases the GIL only in the second one. With a synced
             # `write`, the event loop would wait for the disk. A crash between the calls does no harm: nobody
             # was told of this write.
             self._database.write(batch)

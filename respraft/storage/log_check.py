@@ -22,7 +22,7 @@ from respraft.storage.rocksdb import find_recycled_record, open_database
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
 
-# RocksDB's words for damaged or missing files. All other errors mean that a file could not be accessed.
+# RocksDB's messages for damaged or missing files. All other errors mean that a file could not be accessed.
 _DAMAGE_WORDS: Final = re.compile(r"Corruption|No such file|does not exist|Invalid argument|Not implemented")
 
 _REFUSAL: Final = """\

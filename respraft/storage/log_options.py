@@ -1,8 +1,8 @@
 """The RocksDB options for the Raft log. Entries are written once, rarely read, and soon removed.
 
-* A synced append takes the disk's own fdatasync and 30 to 40 us more. No RocksDB option improves that.
-  Recycling files would save about 40 us, because the length of the file would not change. But a recycled file
-  ends with old records, and then a torn write at its end looks like damage. So recycling is off.
+* A synced append takes little more than the disk's own fdatasync. Recycling files would be slightly faster,
+  because the length of the file would not change. But a recycled file ends with old records, and then a torn
+  write at its end looks like damage. So recycling is off.
 * The write buffer limits the write-ahead log that a start replays. A start replays it twice.
 * There is no compression: entries are small and rarely compacted.
 * Writes never slow down for waiting compactions: a delayed write can cause an election.
@@ -22,7 +22,7 @@ WAL_BYTES_MAX: Final = 2 * WRITE_BUFFER_BYTES
 """Approximate limit for all write-ahead logs together. Beyond it, RocksDB flushes the oldest write buffer."""
 
 LEVEL_0_FILES_COMPACT: Final = 8
-"""Flushed write buffers that gather before a compaction. Most entries are removed before that."""
+"""Flushed write buffers that accumulate before a compaction. Most entries are removed before that."""
 
 LEVEL_0_FILES_STOP: Final = 1 << 20
 """So high that waiting compactions never slow down a write."""

@@ -21,6 +21,15 @@ _Range: TypeAlias = tuple[bytes, bytes, Callable[[], bool]]
 _log: Final = logging.getLogger("respraft.storage")
 
 
+BLOCK_BYTES: Final = 32 * 1024
+
+_HEADER_BYTES: Final = 7
+
+_LENGTH_AND_TYPE: Final = struct.Struct("<HB")
+
+_RECYCLED_TYPES: Final = frozenset({5, 6, 7, 8, 11, 131})
+
+
 def open_database(path: Path, options: Options, access: AccessType | None = None) -> Rdict:
     """Open a database, or create it if `options` say so.
 
@@ -122,25 +131,17 @@ class Compactor:
                 _log.warning("cannot free the disk space of deleted rows in %s: %s", path, error)
 
 
-# The check for damage at which RocksDB never returns.
-#
-# Write-ahead logs and MANIFESTs consist of blocks of 32 KiB with records:
-#
-#     crc32c u32 | length u16 | type u8 | data                (little-endian)
-#
-# Types 1 to 4 are normal records; type 0 is unused space. The types below occur only in recycled files, which
-# respraft never has. If a flipped bit turns a type into one of these, RocksDB (as of rocksdict 0.3.29) reads
-# the same record for ever, and the node would hang at its start (compare facebook/rocksdb#13333). RocksDB
-# finds all other damage itself.
-
-BLOCK_BYTES: Final = 32 * 1024
-_HEADER_BYTES: Final = 7
-_LENGTH_AND_TYPE: Final = struct.Struct("<HB")
-_RECYCLED_TYPES: Final = frozenset({5, 6, 7, 8, 11, 131})
-
-
 def find_recycled_record(directory: Path) -> tuple[Path, int] | None:
     """Return the file and the offset of the first record at which RocksDB would hang, or None.
+
+    Write-ahead logs and MANIFESTs consist of blocks of 32 KiB with records:
+
+        crc32c u32 | length u16 | type u8 | data                (little-endian)
+
+    Types 1 to 4 are normal records; type 0 is unused space. `_RECYCLED_TYPES` occur only in recycled files,
+    which respraft never has. If a flipped bit turns a type into one of these, RocksDB (as of rocksdict
+    0.3.29) reads the same record forever, and the node would hang at its start (compare
+    facebook/rocksdb#13333). RocksDB finds all other damage itself.
 
     Raises OSError.
     """

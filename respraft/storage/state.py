@@ -1,19 +1,18 @@
 """The state store in RocksDB, without RocksDB's write-ahead log.
 
-How it is tuned (microseconds per key, with values of 100 bytes, batches of 50 puts and 1,000,000 keys):
+How it is tuned:
 
-* A memtable is a skip list, and cache misses make a large one slow: a put takes 1.0 in a memtable of 8 MiB,
-  1.4 with 16 MiB and 2.4 with 64 MiB. Changes arrive here in large steps (`begin_write_down`), each of which
-  is flushed at once. So a memtable holds one step, about 14 MiB, and is never full.
-* `Rdict.write` holds the interpreter lock, for 0.1 to 0.3 s with 92,000 rows. So a large step is written in
-  pieces. It is atomic nevertheless: the memtable contains nothing else, has space for twice as much, and is
-  not flushed before the last piece. A memtable becomes one file, and RocksDB uses a file completely or not at
-  all. There is one exception: when a full disk has space again, RocksDB itself may flush a part of a step. If
-  the node then crashes before the last piece, the next start finds the mark of an incomplete step
+* A memtable is a skip list, and cache misses make a large one slow. Changes arrive here in large steps
+  (`begin_write_down`), each of which is flushed at once. So a memtable holds one step, about 14 MiB, and is
+  never full.
+* `Rdict.write` holds the GIL for the whole write. So a large step is written in pieces. It is
+  atomic nevertheless: the memtable contains nothing else, has space for twice as much, and is not flushed
+  before the last piece. A memtable becomes one file, and RocksDB uses a file completely or not at all. There
+  is one exception: when a full disk has space again, RocksDB itself may flush a part of a step. If the node
+  then crashes before the last piece, the next start finds the mark of an incomplete step
   (`state_batches.py`), and is refused.
-* Without a bloom filter, a get of a missing key searches the whole skip list, which takes 3.5. A filter over
-  whole keys in the memtable reduces that to 0.3, and the first SET of every key asks for a missing key. Files
-  have filters as well.
+* Without a bloom filter, a get of a missing key searches the whole skip list, and the first SET of every key
+  is such a get. So the memtable has a filter over whole keys. Files have filters as well.
 * Iterators have an upper bound. Without one, an iterator at the end of a database would walk through all
   deleted rows behind it.
 
@@ -51,12 +50,13 @@ ARENA_BLOCK_BYTES: Final = 1 << 20
 """A memtable allocates memory in blocks of this size."""
 
 FILES_TO_COMPACT: Final = 12
-"""Flushed files that gather before a compaction. With 8 files and values of 10 KB, compactions were a third
-of all work, and throughput was a fourth lower. 16 files are no faster and take more space."""
+"""Flushed files that accumulate before a compaction. With fewer, compactions of large values cost much
+throughput. More are no faster and take more space.
+"""
 
 FILES_TO_SLOW_DOWN: Final = 24
 FILES_TO_STOP: Final = 40
-"""RocksDB slows writes down, and stops them, when so many files wait for a compaction."""
+"""RocksDB slows writes down, and stops them, when this many files wait for a compaction."""
 
 BLOOM_BITS: Final = 10
 """Bits per key in the filters of files. One in a hundred gets of a missing key then reads a block."""
@@ -71,7 +71,7 @@ OPEN_FILES_MAX: Final = 512
 """Open files of the database. Each keeps its index and filter in memory: 1.3 MB for a file of 64 MiB."""
 
 BACKGROUND_JOBS: Final = 2
-"""Threads for flushes and compactions. Nodes share their machine with other processes."""
+"""Threads for flushes and compactions. Nodes share their host with other processes."""
 
 MEMTABLE_OVERHEAD_BYTES: Final = 100
 """Upper limit for what a row takes in a memtable besides its key and value. It is usually 40."""
@@ -199,7 +199,7 @@ class RocksStateStore(StateStore):
             raise StorageFailed(f"cannot flush the state database: {error}") from error
 
     def checkpoint(self, path: Path) -> None:
-        # RocksDB would flush as well, but rocksdict holds the interpreter lock meanwhile.
+        # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.
         self.flush()
         try:
             Checkpoint(self._database).create_checkpoint(str(path))

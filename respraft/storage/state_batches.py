@@ -1,4 +1,4 @@
-"""Large atomic changes of a state store, which are written in pieces.
+"""Large atomic changes of a state store, written as a series of small write batches (*pieces*).
 
     {mark} and the ranges to delete | some rows | more rows | ... | {no mark}
 
@@ -17,18 +17,20 @@ HALF_WAY: Final = b"\0half"
 """The mark: a key that exists during a write in pieces. No other key begins with a zero byte."""
 
 PUTS_AT_ONCE: Final = 256
-"""Rows in a piece. It blocks other threads for about 0.3 ms: neither rocksdict's `write` nor a compiled loop
-releases the interpreter lock."""
+"""Rows in a piece. It blocks other threads while it is written: neither rocksdict's `write` nor a compiled
+loop releases the GIL.
+"""
 
 BYTES_AT_ONCE: Final = 256 << 10
 """Bytes in a piece. The kernel has to allocate and clear the pages of a larger batch each time
-(`server/stats/memory.py`). With 256 values of 10 KB, that was a fifth of a follower's work."""
+(`server/stats/memory.py`).
+"""
 
 ENTRIES_AT_ONCE: Final = 256
-"""Entries of a dictionary that `let_go` removes at once. This takes about 30 us."""
+"""Entries of a dictionary that `let_go` removes at once."""
 
 _PAUSE_S: Final = 10e-6
-"""The kernel waits for 60 us. That is enough for another thread to wake up and take the interpreter lock."""
+"""The kernel waits for 60 us. That is enough for another thread to wake up and take the GIL."""
 
 Block: TypeAlias = tuple[Sequence[bytes], Sequence[bytes | None]]
 """Keys, and as many values. None deletes a key."""
@@ -72,7 +74,7 @@ def in_pieces(step: Step, at_once: int) -> Iterator[Piece]:
 
 
 def give_way() -> None:
-    """Release the interpreter lock for a moment.
+    """Release the GIL for a moment.
 
     `time.sleep` would fail under libfaketime, with which fault injection changes clocks: it sleeps until an
     absolute time, and raises EINVAL if that time is over. The flush would then fail, and end the node.

@@ -13,7 +13,7 @@ from typing import Final, Protocol
 from respraft.storage.state_batches import Step
 
 END: Final = b"\xff"
-"""Behind the last key."""
+"""After the last key."""
 
 KEY_OF_CONVERSION: Final = b"mconvert"
 """A row that exists while the rows of the first release are to be converted (`keyspace/first_release.py`)."""

@@ -1,1 +1,1 @@
-"""The watchdog, which ends a node that is stuck in one log entry, and the record by which it sees that."""
+"""The watchdog, which ends a node that is stuck in one log entry, and the activity record that it reads."""

@@ -1,6 +1,6 @@
 """The watchdog: a small process that ends its node when the node is stuck in one log entry or read.
 
-It is a process of its own, because a deadlock can hold the interpreter lock, and then no Python thread runs.
+It is a process of its own, because a deadlock can hold the GIL, and then no Python thread runs.
 It reads the node's activity record (`activity.py`), and asks the kernel what the node's threads do. The time
 for which one step lasts counts while the node computes or sleeps. It does not count while the node waits for
 the disk or a processor, or is paused.
@@ -29,7 +29,7 @@ SAMPLE_S: Final = 0.25
 """How often the watchdog looks at its node."""
 
 SLOW_STEP_FACTOR: Final = 15
-"""A step that makes progress may last so many times the limit."""
+"""A step that makes progress may last this many times the limit."""
 
 EXIT_SIGNAL: Final = EXIT_STUCK
 """A real-time signal. The node saves its stack and calls `_exit` with the signal's number. SIGKILL would not
@@ -48,9 +48,9 @@ class Sample(NamedTuple):
 
     step: Step | None
     state: str = _RUNNING
-    """Of the thread of the event loop, as the kernel names it."""
+    """The state of the event loop's thread, as the kernel names it."""
     processor_s: float = 0.0
-    """That this thread has used."""
+    """The processor time that this thread has used."""
     held: bool = False
     """Some thread is held. The event loop may be waiting for it."""
 

@@ -222,7 +222,7 @@ def _commit_by_older_term() -> Sequence[Replacement]:
     def advance_commit(state: RaftState) -> None:
         match = {peer_id: peer.match_index for peer_id, peer in state.peers.items()}
         match[state.node_id] = state.log.stable_index
-        state.commit_to(state.electorate.committed_index(match))
+        state.commit_to(state.quorum.committed_index(match))
 
     return [(leader, "advance_commit", advance_commit)]
 
@@ -231,7 +231,7 @@ def _commit_counts_own_unwritten() -> Sequence[Replacement]:
     def advance_commit(state: RaftState) -> None:
         match = {peer_id: peer.match_index for peer_id, peer in state.peers.items()}
         match[state.node_id] = state.log.last_index
-        index = state.electorate.committed_index(match)
+        index = state.quorum.committed_index(match)
         if index > state.log.commit_index and state.log.term(index) == state.term:
             state.commit_to(index)
 

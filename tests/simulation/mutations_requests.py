@@ -10,9 +10,9 @@ from respraft.peer.handshake import Dialing, Handshake, Refusal, Refused
 from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import Index, NodeId
 from respraft.replica.admission import Admission
-from respraft.replica.leader import Leading
+from respraft.replica.leader import Leader
 from respraft.replica.message import AdminRequest
-from respraft.replica.reconfiguration import Executor
+from respraft.replica.reconfiguration import Reconfigurator
 from tests.simulation.mutations import Mutation, Replacement
 
 # Operators change members all the time, and leadership is transferred. Nodes are cut off for a while.
@@ -54,11 +54,13 @@ def _requests_are_forgotten() -> Sequence[Replacement]:
 
 
 def _requests_are_for_any_term() -> Sequence[Replacement]:
-    def execute(self: Executor, request: AdminRequest, linked: Mapping[NodeId, Any], now_ms: float) -> None:
+    def execute(
+        self: Reconfigurator, request: AdminRequest, linked: Mapping[NodeId, Any], now_ms: float
+    ) -> None:
         original(self, replace(request, term=self._core.term), linked, now_ms)
 
-    original = Executor.execute
-    return [(Executor, "execute", execute)]
+    original = Reconfigurator.execute
+    return [(Reconfigurator, "execute", execute)]
 
 
 def _leader_misses_members() -> Sequence[Replacement]:
@@ -69,10 +71,10 @@ def _leader_misses_members() -> Sequence[Replacement]:
 
 
 def _batches_are_not_read() -> Sequence[Replacement]:
-    def propose_foreign(self: Leading, payload: bytes) -> Index:
+    def propose_foreign(self: Leader, payload: bytes) -> Index:
         return self._core.propose(payload)
 
-    return [(Leading, "_propose_foreign", propose_foreign)]
+    return [(Leader, "_propose_foreign", propose_foreign)]
 
 
 def _any_secret_will_do() -> Sequence[Replacement]:

@@ -11,7 +11,7 @@ from respraft.engine.context import Context
 from respraft.keyspace.database import Database
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import VALUES
-from respraft.node.snapshots import Installing
+from respraft.node.snapshots import InstallWait
 from respraft.peer.snapshot_transfer import Chunk, Offer, SnapshotMessage, SnapshotReceiver, Write
 from respraft.raft.log import RaftLog
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint
@@ -98,12 +98,12 @@ _ALIKE: Final = {**_TRANSFERS, "clients": 3, "think_ms": 100, "group_max": 1}
 
 
 def _state_without_sessions() -> Sequence[Replacement]:
-    def go_over(self: Snapshots, install: InstallSnapshot) -> None:
+    def switch_state(self: Snapshots, install: InstallSnapshot) -> None:
         original(self, install)
         self._applier.sessions = SessionTable()
 
-    original = Snapshots.go_over
-    return [(Snapshots, "go_over", go_over)]
+    original = Snapshots.switch_state
+    return [(Snapshots, "switch_state", switch_state)]
 
 
 def _flushed_up_to_its_end() -> Sequence[Replacement]:
@@ -185,12 +185,12 @@ def _state_is_not_asked_for() -> Sequence[Replacement]:
 
 
 def _dead_receivers_are_waited_for() -> Sequence[Replacement]:
-    def is_over(self: Installing, raft: RaftStatus, links: int, now_s: float) -> bool:
+    def is_over(self: InstallWait, raft: RaftStatus, links: int, now_s: float) -> bool:
         self._course = (raft.term, links)
         return original(self, raft, links, now_s)
 
-    original = Installing.is_over
-    return [(Installing, "is_over", is_over)]
+    original = InstallWait.is_over
+    return [(InstallWait, "is_over", is_over)]
 
 
 def _steps_have_no_mark() -> Sequence[Replacement]:

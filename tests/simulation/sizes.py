@@ -77,8 +77,8 @@ WITHOUT_ACCOUNTS: Final[Table] = {
 lists."""
 
 BY_NODE: Final[Table] = {
-    "keyspace.keyspace.GATHERED_WHILE_BUSY": (1.25, 1.0, 4.0),
-    "keyspace.keyspace.FORGOTTEN_AT_ONCE": (1024, 1, 3),
+    "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
+    "keyspace.keyspace.EVICTED_AT_ONCE": (1024, 1, 3),
     "keyspace.keyspace.ROWS_AT_ONCE": (256, 1, 3),
     "keyspace.keyspace.DELETED_ONE_BY_ONE_MAX": (1000, 0, 5),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 from respraft.node.interface import States, StatesOwner
-from respraft.node.snapshots import INSTALL_LOOK_S, RETRY_S, Installing
+from respraft.node.snapshots import INSTALL_LOOK_S, RETRY_S, InstallWait
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
@@ -125,11 +125,11 @@ class SimulatedStates(States):
         if arrived:
             now_s = node.clock.monotonic_s()
             raft, links = node.core.status(), node.world.links_to(node, peer)
-            self._until_installed(peer, Installing(peer, index, raft, links, now_s))
+            self._until_installed(peer, InstallWait(peer, index, raft, links, now_s))
         else:
             self._later(RETRY_S * SECOND_US, lambda: node.give(lambda: self._end(peer)))
 
-    def _until_installed(self, peer: NodeId, installing: Installing) -> None:
+    def _until_installed(self, peer: NodeId, installing: InstallWait) -> None:
         node = self._node
         links, now_s = node.world.links_to(node, peer), node.clock.monotonic_s()
         if installing.is_over(node.core.status(), links, now_s):

@@ -19,7 +19,7 @@ from typing import Final
 
 from respraft import version
 from respraft.backup.archive import FORMAT, Manifest, pack
-from respraft.backup.throttle import Speed
+from respraft.backup.throttle import Throttle
 from respraft.config.schema import BackupConfig
 from respraft.peer.snapshot_network import SnapshotFailed
 from respraft.peer.snapshot_transfer import FileSize
@@ -126,7 +126,7 @@ class BackupSchedule:
 
     def _write(self, sizes: list[FileSize], files: StateFiles, stopped: threading.Event) -> Path:
         """Write a backup, and delete those that are too many. This runs on a thread."""
-        speed = Speed(self._bytes_per_second)
+        speed = Throttle(self._bytes_per_second)
 
         def read(name: str, offset: int, size: int) -> bytes:
             if stopped.is_set():

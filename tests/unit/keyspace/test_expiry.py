@@ -106,7 +106,7 @@ class ExpiryMachine(RuleBasedStateMachine):
         found = {}
         for key, stored in self.records().items():
             fields = Hash(self.database, 0, decode_record(stored).value) if stored[0] & 0x1F == HASH else None
-            names = [] if fields is None else fields.words()[::2]
+            names = [] if fields is None else fields.flat()[::2]
             assert fields is None or names, "an empty hash stays"
             expiries = {field: fields.expire_at(field) or NEVER for field in names} if fields else {}
             found[key] = (expiry_of(stored) or NEVER, expiries)
@@ -144,6 +144,6 @@ def test_many_fields_are_removed_in_steps() -> None:
     stored = database.get(b"key")
     assert stored is not None
     left = Hash(database, 0, decode_record(stored).value)
-    assert left.words() == [b"0", b""]
+    assert left.flat() == [b"0", b""]
     assert keyspace.expire(3000, REVISION, 100)[0].hashes == [b"key"]
     assert database.get(b"key") is None

@@ -89,7 +89,7 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
         assert len(self.ours) == len(self.model)
         assert self.ours.empty == (not self.model)
         assert dict(self.ours.items()) == {field: value for field, (value, _) in self.model.items()}
-        assert sorted(self.ours.words()) == sorted(
+        assert sorted(self.ours.flat()) == sorted(
             word for field, (value, _) in self.model.items() for word in (field, value)
         )
         assert len(self.ours.items_at(list(range(self.ours.places)))) == len(self.model)
@@ -132,7 +132,7 @@ def test_a_small_hash_keeps_the_order_of_its_fields() -> None:
     fields = _new()
     for field in (b"c", b"a", b"b", b"c"):
         fields.put(field, field)
-    assert fields.words() == [b"c", b"c", b"a", b"a", b"b", b"b"]
+    assert fields.flat() == [b"c", b"c", b"a", b"a", b"b", b"b"]
 
 
 def test_a_field_that_looks_like_a_part_of_another_one_is_not_confused_with_it() -> None:
@@ -140,7 +140,7 @@ def test_a_field_that_looks_like_a_part_of_another_one_is_not_confused_with_it()
     fields.put(b"field", b"\0\1x\0\1y")
     assert fields.get(b"x") is None
     assert fields.put(b"x", b"z")
-    assert fields.words() == [b"field", b"\0\1x\0\1y", b"x", b"z"]
+    assert fields.flat() == [b"field", b"\0\1x\0\1y", b"x", b"z"]
 
 
 @pytest.mark.parametrize(

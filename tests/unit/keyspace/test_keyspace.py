@@ -11,7 +11,7 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, DELETED_ONE_BY_ONE_MAX, GATHERED_WHILE_BUSY
+from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, DELETED_ONE_BY_ONE_MAX
 from respraft.keyspace.record import DATABASES, EXPIRY, index_expiry, index_placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
@@ -181,7 +181,7 @@ def test_it_goes_down_by_itself_when_there_are_too_many_records() -> None:
 
 
 def test_as_many_rows_as_may_gather_go_down_piece_by_piece() -> None:
-    gathered = GATHERED_WHILE_BUSY * CHANGED_BYTES_MAX / 2
+    gathered = BUFFERED_WHILE_BUSY * CHANGED_BYTES_MAX / 2
     buffer_bytes = 2 * CHANGED_BYTES_MAX  # As the node opens its store.
     rows = gathered / ROW_OVERHEAD_BYTES
     assert MEMTABLE_OVERHEAD_BYTES * rows + gathered <= buffer_bytes / 2, "RocksStateStore.write_down"

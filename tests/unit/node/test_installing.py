@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 from typing import Any
 
-from respraft.node.snapshots import INSTALL_S, UNSURE_S, Installing
+from respraft.node.snapshots import INSTALL_S, UNSURE_S, InstallWait
 from respraft.raft.message import Index, NodeId
 
 
@@ -14,8 +14,8 @@ def status(
     return SimpleNamespace(term=term, peers=peers)
 
 
-def waiting() -> Installing:
-    return Installing(2, 100, status(), links=1, now_s=50.0)
+def waiting() -> InstallWait:
+    return InstallWait(2, 100, status(), links=1, now_s=50.0)
 
 
 def test_a_peer_has_30_seconds_to_install_a_snapshot() -> None:
@@ -62,6 +62,6 @@ def test_repeated_reconnects_do_not_extend_the_wait() -> None:
 
 
 def test_the_wait_is_short_if_another_transfer_may_have_brought_the_snapshot() -> None:
-    installing = Installing(2, 100, status(hint=100), links=1, now_s=50.0)
+    installing = InstallWait(2, 100, status(hint=100), links=1, now_s=50.0)
     assert not installing.is_over(status(hint=100), 1, 50.0 + UNSURE_S - 0.1)
     assert installing.is_over(status(hint=100), 1, 50.0 + UNSURE_S)

@@ -8,7 +8,7 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.node.startup import STATE_FORMAT, bring_up, check_format
+from respraft.node.startup import STATE_FORMAT, check_format, start_replica
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState
 from respraft.replica.applier import META_LEVEL, Applier
@@ -30,8 +30,8 @@ CONFIG = Config(
 def machine_at(index: int) -> KeyspaceMachine:
     """A machine that has applied `index` empty entries."""
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup, rng=random.Random(0))
-    origin = Proposer(1, 1, client=CONFIG.client, raft=CONFIG.raft, deliver=lambda session, payloads: None)
-    applier = Applier(node_id=1, machine=machine, origin=origin, counters=ReplicaCounters())
+    proposer = Proposer(1, 1, client=CONFIG.client, raft=CONFIG.raft, deliver=lambda session, payloads: None)
+    applier = Applier(node_id=1, machine=machine, proposer=proposer, counters=ReplicaCounters())
     if index:
         entries = [Entry(i, 1, i, KIND_NORMAL, b"") for i in range(1, index + 1)]
         applier.apply(entries, 0.0, Samples([], [], []))
@@ -42,7 +42,7 @@ def machine_at(index: int) -> KeyspaceMachine:
 def test_entries_after_the_last_flush_are_replayed(applied: int) -> None:
     log = open_disk_log(LogDisk(), 1, "test", incarnation=7)
     log.append(HardState(1, 0, 3), [Entry(i, 1, i, KIND_NORMAL, b"") for i in range(1, 4)])
-    replica = bring_up(CONFIG, log, machine_at(applied))
+    replica = start_replica(CONFIG, log, machine_at(applied))
     replica.observe(1.0, 1)
     replica.take_output()
     assert replica.finish_turn().applied == 3 - applied
@@ -67,7 +67,7 @@ def test_a_state_of_a_newer_version_is_refused() -> None:
 def test_a_state_that_is_newer_than_the_log_is_refused() -> None:
     log = open_disk_log(LogDisk(), 1, "test", incarnation=7)
     with pytest.raises(StartRefused, match=r"ends at entry 3, .* holds entries 1 to 0.*repair --rejoin"):
-        bring_up(CONFIG, log, machine_at(3))
+        start_replica(CONFIG, log, machine_at(3))
 
 
 def test_a_state_with_a_higher_feature_level_is_refused() -> None:
@@ -75,4 +75,4 @@ def test_a_state_with_a_higher_feature_level_is_refused() -> None:
     machine = machine_at(0)
     machine.commit({META_LEVEL: b"9"})
     with pytest.raises(StartRefused, match=r"cluster uses feature level 9, .* newer release"):
-        bring_up(CONFIG, log, machine)
+        start_replica(CONFIG, log, machine)

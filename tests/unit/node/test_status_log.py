@@ -20,7 +20,7 @@ class Watched:
     def __init__(self, cluster: Cluster, node_id: int) -> None:
         self.now = 0.0
         self.node_id = node_id
-        self.announcer = StatusLog(cluster.config(node_id), clock=lambda: self.now)
+        self.status_log = StatusLog(cluster.config(node_id), clock=lambda: self.now)
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def test_each_leader_is_logged_once(logged: Callable[[], list[str]]) -> None:
     for node, line in ((leader, "this node leads"), (follower, f"node {leader.id} leads")):
         watched = Watched(cluster, node.id)
         for _ in range(3):
-            watched.announcer.log_changes(status_of(cluster, node.id), [1, 2, 3])
+            watched.status_log.log_changes(status_of(cluster, node.id), [1, 2, 3])
         assert logged() == [f"{line} in term {leader.core.term}"]
 
 
@@ -61,7 +61,7 @@ def test_without_a_leader_the_reason_is_logged_once_a_minute(
     watched = Watched(cluster, survivor.id)
     for second in range(int(REMIND_S) + 5):
         watched.now = float(second)
-        watched.announcer.log_changes(status_of(cluster, survivor.id), [])
+        watched.status_log.log_changes(status_of(cluster, survivor.id), [])
     lines = logged()
     assert len(lines) == 2
     assert lines[0] == (
@@ -73,7 +73,7 @@ def test_missing_members_of_a_new_cluster_are_logged(logged: Callable[[], list[s
     cluster = Cluster(form=False)
     watched = Watched(cluster, 1)
     watched.now = 5.0
-    watched.announcer.log_changes(status_of(cluster, 1), [2])
+    watched.status_log.log_changes(status_of(cluster, 1), [2])
     assert logged() == [
         "the cluster has not formed yet: no connection to node 3. All members must run for the first start"
     ]
@@ -84,7 +84,7 @@ def test_a_refused_node_and_a_node_without_a_cluster_log_the_reason(logged: Call
     watched = Watched(cluster, 2)
     watched.now = 5.0
     cluster.nodes[2].replica.refused(1, "its directory was replaced", removed=False)
-    watched.announcer.log_changes(status_of(cluster, 2), [1, 3])
+    watched.status_log.log_changes(status_of(cluster, 2), [1, 3])
     assert logged() == ["the cluster refuses this node: its directory was replaced"]
     config = cluster.config(1)
     alone = StatusLog(
@@ -122,7 +122,7 @@ def test_changes_of_the_members_are_logged(logged: Callable[[], list[str]]) -> N
         old_voters=(1, 2, 3),
     )
     for each in (configuration, configuration, planned, joint):
-        watched.announcer.log_changes(msgspec.structs.replace(status, applied_configuration=each), [1, 2, 3])
+        watched.status_log.log_changes(msgspec.structs.replace(status, applied_configuration=each), [1, 2, 3])
     assert [line for line in logged() if line.startswith("voters")] == [
         "voters: 1, 2, 3; learners: 4; waiting for 4 to catch up",
         "voters: 1, 2, 3, 4; changing the voters to 1, 2, 3, 4",
@@ -134,15 +134,15 @@ def test_a_new_feature_level_is_logged(logged: Callable[[], list[str]]) -> None:
     watched = Watched(cluster, 1)
     status = status_of(cluster, 1)
     for level in (1, 1, 2, 2):
-        watched.announcer.log_changes(msgspec.structs.replace(status, level=level), [1, 2, 3])
+        watched.status_log.log_changes(msgspec.structs.replace(status, level=level), [1, 2, 3])
     assert logged()[1:] == ["all members support feature level 2, and the cluster uses it now"]
 
 
 def test_a_peer_with_other_floating_point_functions_is_logged_once(logged: Callable[[], list[str]]) -> None:
-    announcer = StatusLog(Cluster().config(1), clock=lambda: 0.0)
+    status_log = StatusLog(Cluster().config(1), clock=lambda: 0.0)
     for peer in (introduction(2), introduction(2, arithmetic=7), introduction(3, arithmetic=8)):
-        announcer.compare_arithmetic(7, peer)
-    announcer.compare_arithmetic(0, introduction(3, arithmetic=8))
-    announcer.compare_arithmetic(7, introduction(3, arithmetic=8))
+        status_log.compare_arithmetic(7, peer)
+    status_log.compare_arithmetic(0, introduction(3, arithmetic=8))
+    status_log.compare_arithmetic(7, introduction(3, arithmetic=8))
     [line] = logged()
     assert line.startswith("math.sin or other functions return a different last digit on node 3")

@@ -15,55 +15,55 @@ def joint(new: range, old: range) -> Quorum:
 
 @pytest.mark.parametrize(("voters", "majority"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)])
 def test_trap_8_a_majority_is_more_than_half(voters: int, majority: int) -> None:
-    electorate = Quorum(configuration_of(range(1, voters + 1)))
+    quorum = Quorum(configuration_of(range(1, voters + 1)))
     for count in range(voters + 1):
         for ids in itertools.combinations(range(1, voters + 1), count):
-            assert electorate.has_quorum(ids) == (count >= majority)
+            assert quorum.has_quorum(ids) == (count >= majority)
             match = dict.fromkeys(ids, 9)
-            assert electorate.committed_index(match) == (9 if count >= majority else 0)
+            assert quorum.committed_index(match) == (9 if count >= majority else 0)
 
 
 @pytest.mark.parametrize("voters", range(1, 8))
 def test_committed_index_is_the_highest_that_a_majority_has_reached(voters: int) -> None:
-    electorate = Quorum(configuration_of(range(1, voters + 1)))
+    quorum = Quorum(configuration_of(range(1, voters + 1)))
     for numbers in itertools.product(range(3), repeat=voters):
         match = dict(enumerate(numbers, 1))
         reached = [
             number
             for number in range(3)
-            if electorate.has_quorum([voter for voter in match if match[voter] >= number])
+            if quorum.has_quorum([voter for voter in match if match[voter] >= number])
         ]
-        assert electorate.committed_index(match) == max(reached)
+        assert quorum.committed_index(match) == max(reached)
 
 
 def test_learners_and_unknown_nodes_are_not_counted() -> None:
-    electorate = Quorum(configuration_of([1, 2, 3], learners=[4, 5]))
-    assert electorate.voters == (1, 2, 3)
-    assert not electorate.has_quorum([1, 4, 5, 9])
-    assert electorate.committed_index({1: 8, 4: 8, 5: 8, 9: 8}) == 0
+    quorum = Quorum(configuration_of([1, 2, 3], learners=[4, 5]))
+    assert quorum.voters == (1, 2, 3)
+    assert not quorum.has_quorum([1, 4, 5, 9])
+    assert quorum.committed_index({1: 8, 4: 8, 5: 8, 9: 8}) == 0
 
 
 def test_a_joint_configuration_needs_both_majorities() -> None:
-    electorate = joint(range(3, 6), range(1, 4))
-    assert electorate.voters == (1, 2, 3, 4, 5)
-    assert not electorate.has_quorum([3, 4, 5])
-    assert not electorate.has_quorum([1, 2, 3])
-    assert electorate.has_quorum([1, 3, 4])
-    assert electorate.committed_index({1: 5, 2: 4, 3: 9, 4: 9, 5: 9}) == 5
-    assert electorate.committed_index({1: 9, 2: 9, 3: 9, 4: 7, 5: 1}) == 7
+    quorum = joint(range(3, 6), range(1, 4))
+    assert quorum.voters == (1, 2, 3, 4, 5)
+    assert not quorum.has_quorum([3, 4, 5])
+    assert not quorum.has_quorum([1, 2, 3])
+    assert quorum.has_quorum([1, 3, 4])
+    assert quorum.committed_index({1: 5, 2: 4, 3: 9, 4: 9, 5: 9}) == 5
+    assert quorum.committed_index({1: 9, 2: 9, 3: 9, 4: 7, 5: 1}) == 7
 
 
 def test_without_voters_nothing_is_decided() -> None:
-    electorate = Quorum(configuration_of([], learners=[1]))
-    assert not electorate.has_quorum([1])
-    assert electorate.committed_index({1: 9}) == 0
+    quorum = Quorum(configuration_of([], learners=[1]))
+    assert not quorum.has_quorum([1])
+    assert quorum.committed_index({1: 9}) == 0
 
 
 def test_without_a_configuration_nothing_is_decided() -> None:
-    electorate = Quorum(None)
-    assert electorate.voters == ()
-    assert not electorate.has_quorum([1])
-    assert electorate.committed_index({1: 9}) == 0
+    quorum = Quorum(None)
+    assert quorum.voters == ()
+    assert not quorum.has_quorum([1])
+    assert quorum.committed_index({1: 9}) == 0
 
 
 def test_the_newest_appended_configuration_counts_until_it_is_replaced() -> None:
@@ -81,7 +81,7 @@ def test_the_newest_appended_configuration_counts_until_it_is_replaced() -> None
     history.append(6, third)
     history.truncate(6)
     assert history.current == second
-    assert history.electorate.voters == second.voters()
+    assert history.quorum.voters == second.voters()
 
 
 def test_the_first_configuration_can_be_replaced_too() -> None:

@@ -279,7 +279,7 @@ def test_in_a_joint_configuration_a_round_for_reads_goes_to_majorities_of_both_g
     leader.turn()
     cluster.take(AppendRequest)
     ask(leader, "read")
-    assert leader.node.electorate.has_quorum([1, *asked(cluster)])
+    assert leader.node.quorum.has_quorum([1, *asked(cluster)])
 
 
 def test_a_follower_that_hangs_delays_only_one_read_until_the_next_tick() -> None:

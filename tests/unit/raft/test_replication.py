@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.config import RaftConfig
-from respraft.raft.leader import GATHERED_MAX, NOTICE_BYTES
+from respraft.raft.leader import GATHERED_MAX, LARGE_ENTRY_BYTES
 from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
@@ -109,7 +109,7 @@ def test_a_commit_is_reported_at_once_even_without_new_entries() -> None:
 
 def test_with_expect_commit_only_peers_with_waiting_clients_are_told_at_once() -> None:
     cluster, leader = leading()
-    leader.node.notices_at_once = False
+    leader.node.reports_commits_at_once = False
     leader.node.expect_commit(2, 3)
     leader.node.expect_commit(9, 3)  # Not a member, so nothing happens.
     leader.propose(b"a")
@@ -127,8 +127,8 @@ def test_with_expect_commit_only_peers_with_waiting_clients_are_told_at_once() -
 
 def test_the_commit_of_a_large_entry_is_reported_to_all_at_once() -> None:
     cluster, leader = leading()
-    leader.node.notices_at_once = False
-    leader.propose(bytes(NOTICE_BYTES))
+    leader.node.reports_commits_at_once = False
+    leader.propose(bytes(LARGE_ENTRY_BYTES))
     leader.persist()
     cluster.take(AppendRequest)
     leader.receive(AppendResponse(3, 2, 3, 0, 0, 0))
@@ -142,7 +142,7 @@ def gathering(nodes: int = 3) -> tuple[Cluster, Host]:
     """Return a cluster whose leader, node 1, knows its fast majority and has sent appends in this tick."""
     cluster = Cluster(nodes)
     leader = cluster.elect(1)
-    leader.node.notices_at_once = False
+    leader.node.reports_commits_at_once = False
     cluster.pass_ticks()
     leader.propose(b"first")
     cluster.settle()
@@ -218,13 +218,13 @@ def test_entries_gather_only_while_nobody_waits_for_them(reason: str) -> None:
     if reason == "many entries":
         leader.propose(*[b"a"] * (GATHERED_MAX + 1))
     elif reason != "a handover":
-        leader.propose(bytes(NOTICE_BYTES) if reason == "a large entry" else b"a")
+        leader.propose(bytes(LARGE_ENTRY_BYTES) if reason == "a large entry" else b"a")
     assert len(appends(cluster, 3)) == 1
 
 
 def test_a_node_with_waiting_reads_is_told_of_their_commit_at_once() -> None:
     cluster, leader = leading()
-    leader.node.notices_at_once = False
+    leader.node.reports_commits_at_once = False
     leader.propose(b"a")
     leader.persist()
     cluster.take(AppendRequest)

@@ -14,8 +14,8 @@ def test_followers_learn_of_the_first_commit_without_a_tick():
 
 def test_all_followers_learn_of_the_first_forwarded_batch_of_a_tick():
     cluster = Cluster(3)
-    for origin in cluster.followers():
+    for proposer in cluster.followers():
         cluster.advance(30)
-        cluster.submit(origin.id, "client", ["SET a 1"])
+        cluster.submit(proposer.id, "client", ["SET a 1"])
         cluster.settle()
         assert [node.core.commit_index for node in cluster.live()] == [cluster.leader().core.last_index] * 3

@@ -123,13 +123,13 @@ def test_an_earlier_leader_applies_the_entries_of_the_next_one() -> None:
     """It has decoded a follower's batch for an index, but another batch is committed there."""
     cluster = Cluster()
     old = cluster.leader()
-    origin, heir = cluster.followers()
+    proposer, heir = cluster.followers()
     cluster.lose = lambda sent: sent.sender == old.id
-    cluster.submit(origin.id, "late", ["SET k late"])
+    cluster.submit(proposer.id, "late", ["SET k late"])
     cluster.settle()
     cluster.lose = lambda sent: old.id in (sent.sender, sent.to)
-    cluster.until(lambda: any(node.core.leader == node.id for node in (origin, heir)))
-    cluster.until(lambda: origin.replies("late") != [])
+    cluster.until(lambda: any(node.core.leader == node.id for node in (proposer, heir)))
+    cluster.until(lambda: proposer.replies("late") != [])
     assert cluster.ask(heir.id, "SET k later") == [OK]
     cluster.lose = lambda sent: False
     cluster.until(lambda: old.replica.status().applied_index == heir.replica.status().applied_index)

@@ -24,7 +24,7 @@ def test_the_client_is_told_the_new_leader() -> None:
     assert old.replies(asked) == old.replies(joined) == [target.id]
     assert cluster.leader_id() == target.id
     status = old.replica.status()
-    assert (status.handovers_begun, status.handovers_done) == (1, 1)
+    assert (status.transfers_begun, status.transfers_done) == (1, 1)
 
 
 def test_batches_of_all_nodes_wait_and_apply_once() -> None:
@@ -110,7 +110,7 @@ def test_a_handover_to_the_leader_itself_is_done_at_once() -> None:
     asked = hand_over(old, old.id)
     cluster.settle()
     assert old.replies(asked) == [old.id]
-    assert old.replica.status().handovers_begun == 0
+    assert old.replica.status().transfers_begun == 0
 
 
 def test_a_handover_to_a_node_that_cannot_lead_is_refused_at_once() -> None:
@@ -164,7 +164,7 @@ def test_a_follower_asks_the_leader_and_tells_the_client_who_leads() -> None:
         cluster.settle()
         assert cluster.leader_id() != old.id and to in (NOBODY, cluster.leader_id())
         assert follower.replies(asked) == [cluster.leader_id()]
-        assert old.replica.status().handovers_begun == 1
+        assert old.replica.status().transfers_begun == 1
 
 
 def test_a_lost_request_to_the_leader_times_out() -> None:

@@ -18,7 +18,7 @@ from respraft.replica.conf_change import (
     next_id,
 )
 from respraft.replica.message import AdminRequest, AdminResponse
-from respraft.replica.reconfiguration import INVITATION_MS, ChangeDone, Executor
+from respraft.replica.reconfiguration import INVITATION_MS, ChangeDone, Reconfigurator
 from respraft.replica.session import SessionTable
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node, Sent
@@ -113,12 +113,12 @@ def test_another_node_that_is_connected_already_is_refused_once() -> None:
     cluster = Cluster(3)
     core = cluster.leader().core
     responses: list[AdminResponse] = []
-    executor = Executor(core, lambda _to, response: responses.append(response))
+    reconfigurator = Reconfigurator(core, lambda _to, response: responses.append(response))
     request = AdminRequest(core.node_id, core.term, (1, 1), AddMember(member(4, incarnation=7)))
-    executor.execute(request, {4: PeerIdentity(4, 8, True)}, now_ms=0.0)
+    reconfigurator.execute(request, {4: PeerIdentity(4, 8, True)}, now_ms=0.0)
     assert [response.code for response in responses] == ["Unreachable"]
-    assert not executor.invited
-    executor.tick(INVITATION_MS)
+    assert not reconfigurator.invited
+    reconfigurator.tick(INVITATION_MS)
     assert len(responses) == 1
 
 

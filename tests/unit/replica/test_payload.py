@@ -156,11 +156,11 @@ def test_a_batch_that_cannot_be_decompressed_is_an_error() -> None:
 
 def test_a_large_batch_is_sent_compressed_and_applied() -> None:
     cluster = Cluster()
-    origin = cluster.followers()[0]
+    proposer = cluster.followers()[0]
     value = "x" * 5000
-    cluster.submit(origin.id, "c", [f"SET key {value}", "GET key"])
+    cluster.submit(proposer.id, "c", [f"SET key {value}", "GET key"])
     cluster.settle()
-    assert origin.replies("c")[-1] == value.encode()
-    entry = origin.core.log.entries(origin.core.last_index, origin.core.last_index + 1, 0)[0]
+    assert proposer.replies("c")[-1] == value.encode()
+    entry = proposer.core.log.entries(proposer.core.last_index, proposer.core.last_index + 1, 0)[0]
     assert form_of(entry.payload) == FORM_ROWS + FORM_PACKED
     assert len(entry.payload) < 500

@@ -178,15 +178,15 @@ def test_an_outstanding_batch_is_sent_to_a_new_leader_and_applied_once() -> None
 def test_an_entry_that_reached_one_follower_before_the_leader_crashed_is_applied_once() -> None:
     cluster = Cluster()
     leader = cluster.leader()
-    origin, other = cluster.followers()
-    cluster.lose = lambda sent: sent.to == origin.id and sent.sender == leader.id
-    cluster.submit(origin.id, "c", ["INCR n"])
+    proposer, other = cluster.followers()
+    cluster.lose = lambda sent: sent.to == proposer.id and sent.sender == leader.id
+    cluster.submit(proposer.id, "c", ["INCR n"])
     cluster.settle()  # The leader and the other follower commit it. The origin does not know.
-    assert origin.replies("c") == []
+    assert proposer.replies("c") == []
     cluster.crash(leader.id)
     cluster.lose = lambda sent: False
-    cluster.until(lambda: origin.replies("c") != [])
-    assert origin.replies("c") == [1]
+    cluster.until(lambda: proposer.replies("c") != [])
+    assert proposer.replies("c") == [1]
     assert cluster.ask(other.id, "GET n") == [b"1"]
 
 
@@ -228,11 +228,11 @@ def test_after_a_timeout_a_batch_is_sent_again_without_commands() -> None:
 def test_a_batch_that_was_in_the_log_before_its_timeout_is_applied_once() -> None:
     cluster = Cluster()
     leader = cluster.leader()
-    origin, other = cluster.followers()
-    leader.disk_held = origin.disk_held = other.disk_held = True
+    proposer, other = cluster.followers()
+    leader.disk_held = proposer.disk_held = other.disk_held = True
     cluster.submit(leader.id, "c", ["INCR n"])
     cluster.advance(400)
-    for node in (origin, other):
+    for node in (proposer, other):
         node.disk_held = False
         cluster.finish_write(node)
     cluster.settle()
@@ -245,7 +245,7 @@ def test_a_batch_that_was_in_the_log_before_its_timeout_is_applied_once() -> Non
     leader.disk_held = False
     cluster.finish_write(leader)
     cluster.until(lambda: cluster.leader_id() != 0)
-    assert cluster.ask(origin.id, "GET n") == [b"1"]
+    assert cluster.ask(proposer.id, "GET n") == [b"1"]
     assert leader.replies("c") == [Refusal.OUTCOME_UNKNOWN]
 
 
@@ -328,15 +328,15 @@ def test_a_new_leader_knows_the_sequences_in_its_log() -> None:
     """Otherwise it would append the same sequence a second time."""
     cluster = Cluster()
     leader = cluster.leader()
-    origin, heir = cluster.followers()
-    cluster.lose = lambda sent: sent.sender == heir.id or sent.to == origin.id
-    cluster.submit(origin.id, "c", ["INCR n"])
+    proposer, heir = cluster.followers()
+    cluster.lose = lambda sent: sent.sender == heir.id or sent.to == proposer.id
+    cluster.submit(proposer.id, "c", ["INCR n"])
     cluster.settle()  # In the logs of the leader and of the next leader, but not committed.
     cluster.crash(leader.id)
     cluster.lose = lambda sent: False
-    cluster.until(lambda: origin.replies("c") != [])
-    assert origin.replies("c") == [1]
-    assert [count for _, _, count in batches(origin)] == [1]
+    cluster.until(lambda: proposer.replies("c") != [])
+    assert proposer.replies("c") == [1]
+    assert [count for _, _, count in batches(proposer)] == [1]
 
 
 def test_a_batch_that_is_in_the_log_twice_is_skipped_and_its_origin_sends_again_once() -> None:

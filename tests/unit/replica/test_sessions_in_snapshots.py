@@ -27,20 +27,20 @@ def catch_up(cluster: Cluster) -> None:
 def test_a_session_that_a_snapshot_contains_is_used() -> None:
     """The leader appends no second OPEN with the same nonce, so the node could wait for it for ever."""
     cluster = Cluster()
-    leader, origin = cluster.leader(), cluster.followers()[0]
-    cluster.crash(origin.id)
-    cluster.lose = lambda sent: sent.to == origin.id and isinstance(sent.message, AppendRequest)
-    cluster.restart(origin.id)
-    cluster.submit(origin.id, "early", ["INCR n"])
+    leader, proposer = cluster.leader(), cluster.followers()[0]
+    cluster.crash(proposer.id)
+    cluster.lose = lambda sent: sent.to == proposer.id and isinstance(sent.message, AppendRequest)
+    cluster.restart(proposer.id)
+    cluster.submit(proposer.id, "early", ["INCR n"])
     cluster.advance(300)
-    session = leader.replica._applier.sessions.of(origin.id)
-    assert session is not None and session.nonce == origin.replica.identity.nonce
-    assert origin.replica.status().session == 0
+    session = leader.replica._applier.sessions.of(proposer.id)
+    assert session is not None and session.nonce == proposer.replica.identity.nonce
+    assert proposer.replica.status().session == 0
     cut_all(cluster, leader)
     catch_up(cluster)
-    assert origin.replica.counters.snapshots_installed == 1
-    assert origin.replica.status().session == session.number
-    assert origin.replies("early") == [1]
+    assert proposer.replica.counters.snapshots_installed == 1
+    assert proposer.replica.status().session == session.number
+    assert proposer.replies("early") == [1]
 
 
 def test_a_batch_of_an_earlier_leader_that_gets_a_snapshot_is_applied_once() -> None:

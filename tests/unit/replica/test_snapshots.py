@@ -104,7 +104,7 @@ def test_a_batch_that_is_in_the_snapshot_and_was_sent_again_is_applied_once() ->
     cluster.submit(follower.id, "writer", ["INCR counter"])
     cluster.settle()
     session = follower.replica.status().session
-    payloads = [batch.payload(session, 0) for batch in follower.replica._origin._outstanding]
+    payloads = [batch.payload(session, 0) for batch in follower.replica._proposer._outstanding]
     again = ForwardRequest(follower.id, leader.core.term, session, payloads)
     cut_all(cluster, leader)
     catch_up(cluster)

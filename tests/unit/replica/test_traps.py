@@ -12,28 +12,28 @@ from tests.unit.replica.cluster import Cluster
 def test_trap_12_what_was_never_handed_over_is_refused_and_never_happens() -> None:
     """This is also true if a leader appears right afterwards."""
     cluster = Cluster()
-    leader, origin = cluster.leader(), cluster.followers()[0]
-    cluster.lose = lambda sent: origin.id in (sent.to, sent.sender)
-    cluster.until(lambda: origin.core.leader == 0)
-    cluster.submit(origin.id, "c", ["INCR n"])
+    leader, proposer = cluster.leader(), cluster.followers()[0]
+    cluster.lose = lambda sent: proposer.id in (sent.to, sent.sender)
+    cluster.until(lambda: proposer.core.leader == 0)
+    cluster.submit(proposer.id, "c", ["INCR n"])
     cluster.advance(3100)
-    assert origin.replies("c") == [Refusal.NO_LEADER]
+    assert proposer.replies("c") == [Refusal.NO_LEADER]
     cluster.lose = lambda sent: False
-    cluster.until(lambda: origin.core.leader != 0)
+    cluster.until(lambda: proposer.core.leader != 0)
     cluster.advance(1000)
     assert cluster.ask(leader.id, "GET n") == [None]
 
 
 def test_trap_12_what_was_handed_over_and_lost_is_unknown_and_does_not_happen_later() -> None:
     cluster = Cluster()
-    leader, origin = cluster.leader(), cluster.followers()[0]
+    leader, proposer = cluster.leader(), cluster.followers()[0]
     cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest)
-    cluster.submit(origin.id, "c", ["INCR n"])
+    cluster.submit(proposer.id, "c", ["INCR n"])
     cluster.advance(5100)
-    assert origin.replies("c") == [Refusal.OUTCOME_UNKNOWN]
+    assert proposer.replies("c") == [Refusal.OUTCOME_UNKNOWN]
     cluster.lose = lambda sent: False
     cluster.advance(3000)
-    assert origin.replica.status().outstanding == 0, "its sequence was taken by an empty batch"
+    assert proposer.replica.status().outstanding == 0, "its sequence was taken by an empty batch"
     assert cluster.ask(leader.id, "GET n") == [None]
 
 
