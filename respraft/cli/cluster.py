@@ -126,8 +126,7 @@ def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
 
 
 def config_text(plan: Plan, node_id: int) -> str:
-    """Return the configuration file of one node. It contains the other keys as comments, with their
-    defaults."""
+    """Return the configuration file of one node. Other keys appear as comments with their defaults."""
     members = ",\n".join(
         f'    {{ id = {each}, peer = "{HOST}:{plan.ports(each)["peer"]}", '
         f'client = "{HOST}:{plan.ports(each)["client"]}" }}'
@@ -281,8 +280,7 @@ def _refuse_if_running(plan: Plan) -> None:
 
 
 def _is_server(pid: int, config_path: Path) -> bool:
-    """Return whether process `pid` was started with this configuration. Another process may have got the
-    pid."""
+    """Return whether process `pid` was started with this configuration. Pids are reused."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:

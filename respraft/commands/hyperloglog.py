@@ -280,8 +280,7 @@ def _registers(value: bytes) -> bytearray:
 
 
 def _opcodes(value: bytes) -> list[bytes]:
-    """Return the opcodes of a sparse value. Each one has two bytes at most, and stands for a register at
-    least."""
+    """Return the opcodes of a sparse value. Each has at most two bytes, for at least one register."""
     if len(value) > _HEADER_BYTES + 2 * REGISTERS:
         raise _corrupted()
     return _OPCODES.findall(value, _HEADER_BYTES)
@@ -389,8 +388,10 @@ def _murmur(data: bytes, seed: int = 0xADC83B19) -> int:
 
 
 def _estimate(registers: bytearray) -> int:
-    """Return the number of elements (Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog
-    sketches")."""
+    """Estimate the number of elements.
+
+    The algorithm is from Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches".
+    """
     counts = [0] * (_HASH_BITS + 2)
     left = REGISTERS
     for value in range(len(counts)):

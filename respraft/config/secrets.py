@@ -21,8 +21,7 @@ class SecretFile:
     """A file with a secret that may change while the node runs."""
 
     def __init__(self, key: str, path: str, lines_max: int) -> None:
-        """Note the modification time of the file. For the arguments see `read_secret`. "": there is no
-        file."""
+        """Note the modification time of the file, if `path` is not empty. See `read_secret`."""
         self._key = key
         self._path = Path(path) if path else None
         self._lines_max = lines_max

@@ -373,8 +373,7 @@ class Database:
         return self._collection(prefix_of(ORDERS, self.number, collection))
 
     def drop(self, reference: bytes) -> None:
-        """Delete everything that a reference leads to. The rows of a collection go later, on the store's
-        thread."""
+        """Delete the rows of a reference. Those of a collection go later, on the store's thread."""
         self._tally.check_writable()
         if not reference:
             return  # A head (`first_release.py`). Its prefix would be that of all collections.

@@ -118,8 +118,7 @@ def _convert(store: StateStore) -> None:
 
 
 def string_record(key: bytes, expire_at: int, revision: int, value: bytes) -> bytes:
-    """Return the record of a string of the first release. If it has a reference, the caller stores the value
-    there."""
+    """Return the record of a first-release string. The caller stores the value under its reference."""
     if len(value) <= INLINE_BYTES_MAX:
         return encode_record(STRING, expire_at, revision, value)
     number = int.from_bytes(blake2b(key, digest_size=8).digest(), "big") | _HASHED

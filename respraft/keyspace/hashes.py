@@ -227,8 +227,7 @@ class Hash:
 
     @property
     def places(self) -> int:
-        """Return how many positions `items_at` knows. Expired fields that are not removed yet have one,
-        too."""
+        """Return the number of positions for `items_at`, including those of expired fields."""
         return self._elements.count if self.collection else self._packed[0]
 
     def items_at(self, positions: list[int]) -> list[tuple[bytes, bytes]]:

@@ -113,7 +113,7 @@ class Keyspace:
         """What the present command has changed. The executor empties it after each command."""
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
         self.number = int.from_bytes(self.meta(META_NUMBER) or b"", "big")
-        """Of the last row of a large value. It is a part of the state."""
+        """The number of the last large value. It is a part of the state."""
         self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
         self.removals = Removals(self.meta(META_REMOVALS) or b"", self.journal)
         self._by_number = [
@@ -261,8 +261,9 @@ class Keyspace:
 
     @property
     def written_bytes(self) -> int:
-        """Return the bytes of values that were put in the present entry, overwritten and undone ones
-        included. The executor sets it to 0 for each entry.
+        """Return the bytes of values put in the present entry, including overwritten and undone ones.
+
+        The executor sets it to 0 for each entry.
         """
         return self._tally.written_bytes
 
@@ -320,8 +321,7 @@ class Keyspace:
         return self.number
 
     def _hand_over(self) -> "Future[None]":
-        """Give the store everything that ended runs have changed. Its thread writes it after earlier
-        writes."""
+        """Hand the changes of all ended runs to the store's thread, which writes them in order."""
         assert not self._uncommitted, "a run is written whole or not at all"
         self._due = self._full = False
         self._meta[META_NUMBER] = self.number.to_bytes(8, "big")
@@ -390,8 +390,7 @@ def _step(
     size: int,
     done: list[WriteBuffer],
 ) -> Step:
-    """Return what is to be written, and free the memory of earlier changes. This runs on the store's
-    thread."""
+    """Build the write, and free the memory of earlier changes. This runs on the store's thread."""
     for changes in done:
         let_go(changes.rows)
     cleared = cleared + [_range(prefix) for prefix, changes in parts if changes.clears]

@@ -173,8 +173,7 @@ class List:
                 return
 
     def remove(self, element: bytes, count: int, *, reverse: bool = False) -> int:
-        """Remove the first `count` elements that equal `element`, with `reverse` the last ones. Return how
-        many."""
+        """Remove the first (`reverse`: last) `count` occurrences of `element`; return how many."""
         if not self.collection:
             found = list(islice(self.find(element, reverse=reverse), count))
             elements = list_chunks.unpack(self.value, 1)
@@ -370,8 +369,7 @@ class List:
             counts.change(place, added)
 
     def _search(self, element: bytes, *, reverse: bool) -> Iterator[tuple[Place, bytes, int, list[int]]]:
-        """Yield place, name and size of each chunk, and the indexes in it of all elements that equal
-        `element`."""
+        """Yield place, name and size of each chunk, and the indexes of `element` in it."""
         if not self.collection:
             chunk_list: Iterator[tuple[Place, bytes, int]] = iter([((0, 0), b"", self._size)])
         else:

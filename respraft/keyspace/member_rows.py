@@ -145,24 +145,30 @@ class MemberRows:
             yield key[PLACE_BYTES:]
 
     def items_at(self, positions: list[int]) -> list[tuple[bytes, bytes]]:
-        """Return name and value of the elements at some positions, which are in ascending order and may
-        repeat."""
+        """Return name and value of the elements at ascending positions, which may repeat."""
         return [(key[PLACE_BYTES:], value) for key, value in self._ranks.items_at(positions)]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
-        """Return the next cursor, and about `count` elements from `cursor` on, as `Context.scan` does for
-        keys."""
-        found: list[tuple[bytes, bytes]] = []
-        if not 0 <= cursor < PLACES:
-            return 0, found
-        last = -1
-        for key, value in self._rows.items(place_start(cursor)):
-            place = place_of(key)
-            if len(found) >= count and place != last:
-                return place, found
-            last = place
-            found.append((key[PLACE_BYTES:], value))
-        return 0, found
+        """Return the next cursor, and about `count` elements from `cursor` on."""
+        return scan_rows(self._rows, cursor, count)
 
     def _values(self, keys: list[bytes]) -> Iterable[bytes | None]:
         return self._rows.get_many(keys) if self.size <= AT_ONCE_BYTES_MAX else map(self._rows.get, keys)
+
+
+def scan_rows(rows: Rows, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
+    """Return the next cursor, and about `count` names with their values from `cursor` on.
+
+    The cursor is a place, so the rows of one place are never split between two calls.
+    """
+    found: list[tuple[bytes, bytes]] = []
+    if not 0 <= cursor < PLACES:
+        return 0, found
+    last = -1
+    for key, value in rows.items(place_start(cursor)):
+        place = place_of(key)
+        if len(found) >= count and place != last:
+            return place, found
+        last = place
+        found.append((key[PLACE_BYTES:], value))
+    return 0, found

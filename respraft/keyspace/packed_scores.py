@@ -29,8 +29,7 @@ _INVERTED: Final = bytes(range(255, -1, -1))
 
 
 def encode_score(score: float) -> bytes:
-    """Return 8 bytes that sort as scores do. -0 becomes 0, so that equal scores have equal bytes. NaN has
-    none."""
+    """Return 8 bytes that sort as scores do. -0 becomes 0, and NaN is not allowed."""
     assert score == score, "NaN is no score"
     if score >= 0:
         packed = _double.pack(score + 0.0)

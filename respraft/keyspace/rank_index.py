@@ -74,8 +74,7 @@ class RankIndex:
         return page, _find(self._row(b"n" + self._number(page)), key)
 
     def find_at(self, position: int) -> tuple[int, int, int]:
-        """Return the place of the part that has the element at a position, and the element's position in the
-        part.
+        """Return the place of the part that has an element, and the element's position in it.
 
         The sequence must have an element at that position.
         """
@@ -105,9 +104,7 @@ class RankIndex:
         return (page + 1, 0) if page + 1 < self.pages() else None
 
     def walk(self, place: Place, *, reverse: bool = False) -> Iterator[tuple[Place, bytes, int]]:
-        """Yield place, name and number of elements of a part, and of all after it, or before it with
-        `reverse`.
-        """
+        """Yield place, name and count of a part and all later ones (`reverse`: earlier ones)."""
         page, start = place
         pages = self.pages()
         while 0 <= page < pages:

@@ -29,8 +29,7 @@ PART_ROWS_MIN: Final = 32
 
 
 class Ranks:
-    """Whoever changes the map calls `add` or `add_many` after putting new rows, and `discard` after
-    `delete`."""
+    """The owner of the map calls `add` or `add_many` for new rows, and `discard` for deleted ones."""
 
     __slots__ = ("_counts", "_rows")
 
@@ -157,8 +156,7 @@ class Ranks:
         return found
 
     def bounds(self) -> tuple[bytes, bytes | None]:
-        """Return keys low and high so that low <= key < high for each row. `high` may be None: there is no
-        bound."""
+        """Return keys so that low <= key < high for each row. `high` is None if there is no bound."""
         counts = self._counts
         last = counts.last()
         return counts.name((0, 0)), None if counts.count(last) else counts.name(last)

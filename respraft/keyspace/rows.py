@@ -182,8 +182,7 @@ class Rows:
             tally.changed[self] = None
 
     def close(self) -> None:
-        """Leave the tally, and give back all memory that it counts for reading. Only the map's owner calls
-        this.
+        """Leave the tally, and free the read cache. Only the map's owner calls this.
 
         Recent changes do not go to the store unless the map is opened again. A closed map caches nothing.
         """
@@ -534,8 +533,7 @@ class Rows:
         return self.prefix + low, end_of(self.prefix) if high is None else self.prefix + high
 
     def _not_written(self) -> tuple[list[WriteBuffer], bool]:
-        """Return the changes that the store may not have yet, newest first, and whether they hide its
-        rows."""
+        """Return the unwritten changes, newest first, and whether they hide the store's rows."""
         over: list[WriteBuffer] = []
         for changes in (self._recent, *self._below):
             if changes.write.done:

@@ -171,8 +171,7 @@ class Set:
         self._fill(members)
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor, and about `count` members from `cursor` on, as `Context.scan` does for
-        keys.
+        """Return the next cursor, and about `count` members from `cursor` on.
 
         A packed set is returned whole.
         """

@@ -43,7 +43,7 @@ class Settings:
     list_compress_depth: int
     """Has no effect: RocksDB compresses what it writes."""
     list_max_listpack_size: int
-    """Of a node of a list. Positive: elements; -1 to -5: 4, 8, 16, 32 or 64 KiB."""
+    """The size of a list node. Positive: elements; -1 to -5: 4, 8, 16, 32 or 64 KiB."""
     notify_keyspace_events: int
     """Bits for the letters (`server/pubsub/keyspace_notifications.py`). 0: each node uses its configuration
     file."""

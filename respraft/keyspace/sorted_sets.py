@@ -1,6 +1,7 @@
 """Sorted sets: members in the order of their scores.
 
-A small one is packed into the record of its key (`packed_scores.py`). A large one has two
+A small one is packed into the record of its key (`packed_scores.py`). A large one has two rows for each
+member, and the record describes it:
 
     rows      place | member -> score    finds the score of a member
     orders    score | member             the members in order
@@ -22,15 +23,12 @@ from typing import ClassVar, Final
 
 from respraft.keyspace import packed_scores as scores
 from respraft.keyspace.database import Database
+from respraft.keyspace.member_rows import scan_rows
 from respraft.keyspace.packed_scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks
 from respraft.keyspace.record import (
-    PLACE_BYTES,
-    PLACES,
     SORTED_SET,
     all_placed,
-    place_of,
-    place_start,
     placed,
 )
 
@@ -285,24 +283,14 @@ class SortedSet:
         return [entries[position] for position in positions]
 
     def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor, and about `count` entries from `cursor` on, as `Context.scan` does for
-        keys.
+        """Return the next cursor, and about `count` entries from `cursor` on.
 
         A packed sorted set is returned whole.
         """
         if not self.collection:
             return 0, scores.unpack(self._packed)
-        found: list[bytes] = []
-        if not 0 <= cursor < PLACES:
-            return 0, found
-        last = -1
-        for key, score in self._members.items(place_start(cursor)):
-            place = place_of(key)
-            if len(found) >= count and place != last:
-                return place, found
-            last = place
-            found.append(score + key[PLACE_BYTES:])
-        return 0, found
+        cursor, found = scan_rows(self._members, cursor, count)
+        return cursor, [score + member for member, score in found]
 
     def fill(self, entries: list[bytes]) -> None:
         """Give a sorted set new members in place of the old ones. Each one comes once, in any order."""

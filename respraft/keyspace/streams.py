@@ -73,7 +73,7 @@ class Stream:
         self.last_id = LOWEST_ID
         """The highest id that was ever added. XSETID can raise it."""
         self.first_id = LOWEST_ID
-        """Of the first entry; LOWEST_ID if the stream is empty."""
+        """The id of the first entry; LOWEST_ID if the stream is empty."""
         self.max_deleted_id = LOWEST_ID
         """The highest id that XDEL has deleted."""
         self._front = LOWEST_ID  # Key of the first row: a search that begins here meets no deleted rows.

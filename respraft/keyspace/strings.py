@@ -64,8 +64,7 @@ def parts(database: Database, record: Record, start: int, end: int) -> Iterator[
 
 
 def write(database: Database, record: Record, offset: int, data: bytes) -> tuple[bytes, bytes]:
-    """Overwrite a part of a string, which grows if it must. What is new in front of the part becomes zero
-    bytes.
+    """Overwrite a part of a string. A gap after the old end is filled with zero bytes.
 
     Args:
         database: The string's.

@@ -97,8 +97,7 @@ class Follower:
             self.commands += 1
 
     def _behind_s(self) -> float:
-        """Return how long ago Redis had a command that the cluster has not executed. 0: before the last
-        look."""
+        """Return the replication lag in seconds; 0 if the cluster has what Redis had at the last poll."""
         looks = self._looks
         while looks and looks[0][1] <= self._applied:
             looks.popleft()

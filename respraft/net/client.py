@@ -34,8 +34,7 @@ PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
 
 
 class ServerFailed(Exception):
-    """The server cannot be reached, refuses the client, or does not answer. The message is for the
-    operator."""
+    """The server is unreachable, refuses the client, or is silent. The message is for the operator."""
 
 
 class ServerRefused(ServerFailed):

@@ -142,8 +142,7 @@ class Clocks(Protocol):
 
 
 class SystemClocks(Clocks):
-    """The clocks of the operating system. The clock of uvloop is not used: it does not advance during a
-    turn."""
+    """The clocks of the operating system. Unlike the clock of uvloop, they advance during a turn."""
 
     monotonic_s = staticmethod(time.monotonic)
 

@@ -209,9 +209,7 @@ class ConsensusNode(Generic[M]):
         self.replica.ask_for_transfer(to, client)
 
     async def hand_over(self, to: NodeId = NOBODY) -> None:
-        """If this node leads, transfer leadership to `to` or the best voter (NOBODY), and wait for the
-        result.
-        """
+        """If this node leads, transfer leadership to `to` (NOBODY: the best voter), and wait."""
         end = _EndOfTransfer()
         with contextlib.suppress(NotLeader, TransferRefused):
             self.transfer_leadership(to, end)

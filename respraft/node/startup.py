@@ -36,7 +36,7 @@ KEY_OF_FORMAT: Final = META_PREFIX + b"format"
 """The first release (commit e3e9476) does not write it."""
 
 _READ_BYTES: Final = 4 << 20
-"""Of the log, at a time."""
+"""How much of the log is read at a time."""
 
 _RECORDS: Final = (b"r", b"s")
 """The range of a keyspace's records. A state of the library has no rows there."""

@@ -1,5 +1,4 @@
-"""The send queue of a link: it splits large messages into fragments, so that small messages do not wait for
-them.
+"""The send queue of a link: large messages are split into fragments, so small ones can overtake.
 
 A value of 10 MB must not delay heartbeats. So a message is either *small* or *bulk*:
 

@@ -111,7 +111,7 @@ class Receiver(Protocol[M_contra]):
 
         Args:
             sender: The peer. The network has checked that `message.sender` is the same.
-            incarnation: Of the peer, from the handshake.
+            incarnation: The peer's incarnation, from the handshake.
             message: The message.
 
         Raises:
@@ -159,7 +159,7 @@ class PeerStatus:
     accepted: bool
     """The receiving link is up."""
     incarnation: int
-    """Of the peer; 0 if no link is up."""
+    """The peer's incarnation; 0 if no link is up."""
     dial_attempts: int
     dial_errors: int
     dial_oks: int

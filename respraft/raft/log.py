@@ -80,9 +80,8 @@ class RaftLog:
         self.durable_first_index = self.first_index  # First index on disk after the write in flight.
         self.last_index = reader.last_index()
         self.stable_index = self.last_index
-        self.inherited_index = (
-            self.last_index
-        )  # Up to here, entries were in the log when the process started.
+        # Up to here, entries were in the log when the process started.
+        self.inherited_index = self.last_index
         self._cache_low = self.last_index + 1  # Index of _cache[0]. If the cache is empty: of the next entry.
         self._write_high: Index | None = None  # Last entry of the write in flight that was not replaced.
         self.commit_index = max(commit_index, applied_index)
@@ -299,10 +298,10 @@ class RaftLog:
             self._shrink_cache()
 
     def take_committed(self, bytes_max: int) -> list[Entry]:
-        """Return the next entries that are committed and durable here. Each entry is returned once,
-        unless it is handed back.
+        """Return the next entries that are committed and durable here.
 
-        Stops before the state machine would see more than `bytes_max`, but returns at least one entry.
+        Each entry is returned once, unless it is handed back. Stops before the state machine would see more
+        than `bytes_max`, but returns at least one entry.
         """
         high = min(self.commit_index, self.stable_index)
         if high <= self.handed_index:

@@ -1,5 +1,4 @@
-"""What DUMP returns and RESTORE takes: a value, the version of the format (2 bytes) and a CRC-64 (8
-bytes)."""
+"""The payload of DUMP and RESTORE: a value, the RDB version (2 bytes) and a CRC-64 (8 bytes)."""
 
 from typing import Final
 

@@ -21,7 +21,7 @@ class Code(IntEnum):
     SIZES = 251
     """How many keys the database has."""
     EXPIRETIME_MS = 252
-    DEADLINE_S = 253
+    EXPIRETIME_S = 253
     """When the next key expires."""
     DATABASE = 254
     END = 255

@@ -258,7 +258,7 @@ class RdbReader:
                     reader.length(), reader.length()
                 case Code.EXPIRETIME_MS:
                     expire_at = int.from_bytes(reader.take(8), "little")
-                case Code.DEADLINE_S:
+                case Code.EXPIRETIME_S:
                     expire_at = 1000 * int.from_bytes(reader.take(4), "little")
                 case Code.FREQUENCY:
                     reader.byte()

@@ -16,8 +16,7 @@ _BUFFER_BYTES: Final = 256 << 10
 
 
 class RdbWriter:
-    """Writes one file, from its beginning to its end. All methods raise OSError if the file cannot be
-    written."""
+    """Writes one file sequentially. All methods raise OSError if the file cannot be written."""
 
     def __init__(self, file: BinaryIO) -> None:
         """Write the beginning of the file."""

@@ -46,9 +46,9 @@ class StreamNode(NamedTuple):
     """Neighbouring entries."""
 
     first_id: bytes
-    """Of the first entry that the node ever had."""
+    """The id of the first entry that the node ever had."""
     names: list[bytes]
-    """Of that entry."""
+    """The field names of that entry."""
     entries: list[Entry]
     """Those that are not deleted."""
 
@@ -122,7 +122,7 @@ def decode_rest(reader: Reader, form: int, entries: int) -> StreamValue:
     last_id = _decode_id(reader)
     max_deleted_id, added = _LOWEST_ID, length
     if form != FORM_BEFORE_7:
-        _decode_id(reader)  # Of the first entry.
+        _decode_id(reader)  # The id of the first entry.
         max_deleted_id, added = _decode_id(reader), _decode_count(reader)
     groups = [_decode_group(reader, form) for _ in range(reader.count())]
     if len({group.name for group in groups}) != len(groups):

@@ -60,7 +60,7 @@ class Value(NamedTuple):
     elements: Sequence[bytes]
     """A string (one element); elements or members; fields and values in turn."""
     scores: Sequence[float] = ()
-    """Of the members of a sorted set."""
+    """The scores of a sorted set."""
 
 
 _NODE_BYTES_MAX: Final = (4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10)

@@ -254,8 +254,7 @@ def _of_writes(replies: list[Reply], reads: Sequence[AttachedRead]) -> list[Repl
 
 
 def load_applied(machine: Machine) -> tuple[Index, Term, int]:
-    """Return index, term and log time of the last entry in the state machine's state; zeros if there is
-    none."""
+    """Return index, term and log time of the last applied entry; zeros if there is none."""
     return decode_applied(machine.meta(META_APPLIED))
 
 

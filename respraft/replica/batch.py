@@ -91,7 +91,7 @@ class Batch:
         """Remove the groups of which not all commands have run, because the log entry has ended early.
 
         Args:
-            replies: Of the commands that have run. Those of the groups that go are removed.
+            replies: The replies so far. Those of the returned groups are removed.
 
         Returns:
             The groups that have not begun, and the one that has, if there is one. It keeps its replies.
@@ -112,7 +112,7 @@ class Batch:
         """Divide `replies`, in the order of execution, among the groups. A refused batch has none left.
 
         Args:
-            replies: Of the whole batch.
+            replies: The replies of the whole batch.
             index: The log entry of the batch.
         """
         groups = self.groups

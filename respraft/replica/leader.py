@@ -142,6 +142,5 @@ class Leader:
         self._core.heartbeat_now()
 
     def released(self) -> list[tuple[NodeId, Index]]:
-        """Return the nodes, with their sessions, whose payloads arrived during a leadership transfer that has
-        failed."""
+        """Return the nodes and sessions whose payloads arrived during a failed leadership transfer."""
         return self.transfer.release(self._core)

@@ -43,8 +43,7 @@ class LeaderTransfer:
         self._held: dict[NodeId, Index] = {}  # Nodes that sent batches meanwhile, and their sessions.
 
     def begin(self, core: RaftNode, to: NodeId, client: Client, now_ms: float) -> None:
-        """Begin a leadership transfer, or join the one that is under way. `client` is answered in a later
-        turn.
+        """Begin a transfer, or join the one that is under way. `client` is answered in a later turn.
 
         Raises:
             NotLeader: This node does not lead.
@@ -63,8 +62,7 @@ class LeaderTransfer:
     def ask(
         self, core: RaftNode, to: NodeId, client: Client, now_ms: float
     ) -> list[tuple[NodeId, TransferRequest]]:
-        """Begin a leadership transfer, or return the request to send to the leader. `client` is answered
-        later.
+        """Begin a transfer, or return the request to send to the leader. `client` is answered later.
 
         Raises:
             NotLeader: No leader is known.
@@ -78,8 +76,7 @@ class LeaderTransfer:
         return [(core.leader, TransferRequest(core.node_id, core.term, to))]
 
     def on_request(self, core: RaftNode, request: TransferRequest, now_ms: float) -> None:
-        """Begin a leadership transfer for a client of another node, unless the request is from an earlier
-        term."""
+        """Begin a transfer for a client of another node, unless the request is from an earlier term."""
         if request.term == core.term:
             with contextlib.suppress(NotLeader, TransferRefused):
                 self._begin(core, request.to, now_ms)
@@ -126,8 +123,7 @@ class LeaderTransfer:
         return [_answer(client, to, leader) for client, to in waiting]
 
     def release(self, core: RaftNode) -> list[tuple[NodeId, Index]]:
-        """Return the nodes whose batches arrived during a leadership transfer that has failed, with their
-        sessions."""
+        """Return the nodes and sessions whose batches arrived during a failed transfer."""
         if not self._held or core.transfer is not None:
             return []
         held, self._held = self._held, {}

@@ -79,6 +79,6 @@ class AdminResponse(msgspec.Struct, tag=35, array_like=True, frozen=True):
     term: Term
     token: tuple[Count, Count]
     index: Index  # 0 if refused.
-    node_id: NodeId  # Of the member that is being added, otherwise 0.
+    node_id: NodeId  # The member that is being added, otherwise 0.
     code: str  # Name of the refusal's class; "" if accepted.
     text: str

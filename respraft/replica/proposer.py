@@ -78,7 +78,7 @@ class Proposer:
         self._gathering = GroupCommit()
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
         self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
-        self._bytes = 0  # Of open, waiting and outstanding batches.
+        self._bytes = 0  # The size of open, waiting and outstanding batches.
 
     @property
     def session(self) -> Index:

@@ -41,11 +41,11 @@ class ReadBarrier:
         self._raft = raft
         self._gathering: list[CommandGroup] = []
         self._asked: list[CommandGroup] = []
-        self._stale: list[CommandGroup] = []  # Of this turn.
+        self._stale: list[CommandGroup] = []  # Those of this turn.
         self._under_way = False  # A request was sent and is not answered.
         self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
         self._refresh = False  # Stale reads need a new barrier soon.
-        self._number = 0  # Of the last request.
+        self._number = 0  # The number of the last request.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
         self._asked_ms = 0.0
         self._pace = GroupCommit()
@@ -101,7 +101,7 @@ class ReadBarrier:
         """Let the reads of a request run when `index` is applied.
 
         Args:
-            number: Of the request.
+            number: The number of the request.
             index: The commit index; 0: the request was refused, and is sent again after the timeout, or to
                 the next leader.
             now_ms: Monotonic.

@@ -71,7 +71,7 @@ be a repeat."""
 class ChangeDone(msgspec.Struct, frozen=True):
     """The reply to an action: it is complete, or nothing was changed."""
 
-    node_id: NodeId  # Of an added member; otherwise NOBODY.
+    node_id: NodeId  # The id of an added member; otherwise NOBODY.
     code: str  # Name of the refusal's class; "" if the change is complete.
     text: str
 
@@ -89,7 +89,7 @@ class _Asked(msgspec.Struct):
     target: tuple[NodeId, Term] = (NOBODY, 0)  # The leader that got the last request.
     sent_ms: float = 0.0  # When that was.
     index: Index = 0  # Where the leader has accepted it; 0: it has not.
-    node_id: NodeId = NOBODY  # Of the member that it adds. The leader may have chosen it.
+    node_id: NodeId = NOBODY  # The member that it adds. The leader may have chosen the id.
 
 
 class Asker:
@@ -209,7 +209,7 @@ class Reconfigurator:
         self._respond = respond
         self._invited: list[_Invited] = []
         self._answers: dict[ChangeId, AdminResponse] = {}
-        self._forgotten: dict[NodeId, ChangeId] = {}  # Of each node, the newest forgotten request.
+        self._forgotten: dict[NodeId, ChangeId] = {}  # For each node, the newest forgotten request.
         self._term: Term = 0  # In which this node leads, and to which these belong; 0: it does not lead.
 
     @property

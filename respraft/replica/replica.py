@@ -87,14 +87,13 @@ class Replica:
         self.samples = Samples([], [], [])
         self._config = config
         self._core = core
-        core.reports_commits_at_once = (
-            False  # `Forwarding` tells the core which nodes need to know of a commit.
-        )
+        # `Forwarding` tells the core which nodes need to know of a commit.
+        core.reports_commits_at_once = False
         self._machine = machine
         self._now_ms = 0.0  # Monotonic.
         self._messages: list[Outgoing] = []
         self._answers: list[Answer] = []
-        self._effects: Sequence[Effect] = ()  # Of the entries that the present turn has applied.
+        self._effects: Sequence[Effect] = ()  # The effects of the entries that the present turn has applied.
         self._effects_missed = False  # Since the last turn.
         self._again = False
         self._ticked = True  # There was a tick since the last turn. The first turn counts as well.
@@ -202,8 +201,7 @@ class Replica:
         return at_level(self._applier.level)
 
     def allows(self, level: int) -> bool:
-        """Return whether commands and formats of this feature level may enter the log now
-        (`feature_level.py`)."""
+        """Return whether commands and formats of this feature level may enter the log now."""
         return level <= self._applier.level
 
     @property
@@ -471,9 +469,8 @@ class Replica:
         self._messages.append((to, message))
 
     def _deliver(self, session: Index, payloads: list[bytes]) -> None:
-        self._forwarding.deliver(
-            session, payloads
-        )  # `Forwarding` needs the proposer, so it is created later.
+        # `Forwarding` needs the proposer, so it is created later.
+        self._forwarding.deliver(session, payloads)
 
     def _closed(self) -> Refusal | None:
         """Return why this node refuses all commands, or None."""

@@ -53,7 +53,7 @@ def is_older_copy(nonce: int, newest: int) -> bool:
     """Return whether a process runs on an older copy of its data directory.
 
     Args:
-        nonce: Of the process; 0: unknown.
+        nonce: The nonce of the process; 0: unknown.
         newest: The newest known nonce of the same node; 0: unknown.
     """
     if not (nonce & newest & _COUNTED):

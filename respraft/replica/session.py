@@ -28,7 +28,7 @@ class Session(msgspec.Struct, array_like=True, gc=False):
 
     number: Index
     nonce: int
-    sequence: int  # Of the last batch that was applied, or appended in a leader's table; 0: none was.
+    sequence: int  # That of the last batch applied, or appended in a leader's table; 0: none.
 
 
 class SessionTable:

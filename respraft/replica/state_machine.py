@@ -46,8 +46,7 @@ class Machine(Protocol):
 
     @property
     def activity(self) -> Activity:
-        """Return the record of what is running. The caller notes entries, and the state machine its
-        commands."""
+        """Return the record of what is running. The caller notes entries, and this class commands."""
         ...
 
     def use_level(self, level: int) -> None:
@@ -99,8 +98,10 @@ class Machine(Protocol):
         ...
 
     def run_is_full(self) -> bool:
-        """Return whether the entries since the last `commit` have taken so much memory or time that the run
-        ends here. This may differ between nodes."""
+        """Return whether the entries since the last `commit` have used up the memory or time of a run.
+
+        This may differ between nodes.
+        """
         ...
 
     def commit(self, meta: Mapping[bytes, bytes]) -> Sequence[Effect]:

@@ -191,8 +191,7 @@ def is_nil(reply: Reply) -> bool:
 
 
 def size_of(reply: Reply) -> int:
-    """Return the bytes of all strings in a reply. A string that repeats is in memory once, and is sent each
-    time."""
+    """Return the bytes of all strings in a reply. A string that repeats counts each time."""
     if type(reply) is bytes:
         return len(reply)
     if type(reply) is int or reply is OK or reply is None:

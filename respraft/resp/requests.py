@@ -134,8 +134,7 @@ class RequestParser:
 
     @property
     def missing_bytes(self) -> int:
-        """Number of bytes that are missing from the current argument; 0 between two arguments. The parser
-        only copies these bytes."""
+        """Bytes that the current argument still lacks, which the parser only copies; 0 between two."""
         if self._bulk_length < 0:
             return 0
         return max(0, self._bulk_length + 2 - len(self._buffer))
@@ -222,8 +221,7 @@ class RequestParser:
         return commands, b"\r\n".join([*parts[taken:], rest])
 
     def _next_command(self) -> list[bytes] | None:
-        """Take one command out of the buffer. Return None if it is not complete, or invalid (`error` is set
-        then)."""
+        """Take one command from the buffer; None if it is incomplete, or invalid (see `error`)."""
         while not self._missing:
             self.steps += 1
             if self._position == len(self._buffer):

@@ -60,7 +60,7 @@ def usual_ns(durations: tuple[int, ...], *, present_ns: int, idle_ns: int) -> in
     """Return how long writes take now; 0 if there was none lately.
 
     Args:
-        durations: Of the last writes. One slow write among them has no effect.
+        durations: The durations of the last writes. One slow write among them has no effect.
         present_ns: How long the present write has taken so far. If the disk hangs, only this shows it.
         idle_ns: Time since the last write.
     """

@@ -88,9 +88,8 @@ class Compactor:
         self._next_s = 0.0
         self._closing = Event()
         self._lock = Lock()
-        self._ranges: list[
-            _Range
-        ] = []  # Ranges for the next run. If there are any, that run has been submitted.
+        # Ranges for the next run. If there are any, that run has been submitted.
+        self._ranges: list[_Range] = []
 
     def begin(self, low: bytes, high: bytes, is_due: Callable[[], bool] = lambda: True) -> None:
         """Compact the keys from `low` to `high` in the next run, if `is_due` returns True then."""
