@@ -40,6 +40,7 @@ FIELD_EXPIRY: Final = st.one_of(
         options(_TIME, line(one_of(b"KEEPTTL keepttl FNX FXX NX XX PERSIST")), most=3),
         _PAIRS,
     ),
-    joined(line(b"HGETDEL", KEY), _FIELDS),
+    # Valkey 9.1.0 takes any word for the FIELDS of HGETDEL. Valkey 9.1.2 and respraft refuse it.
+    joined(line(b"HGETDEL", KEY), _FIELDS.filter(lambda args: args[0].upper() == b"FIELDS")),
     line(b"SET", KEY, b"v"),
 )
