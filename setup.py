@@ -19,7 +19,6 @@ from typing import Any, Final
 from setuptools import setup
 
 MODULES: Final = (
-    "respraft/commands/list_handoff.py",
     "respraft/commands/lists_compiled.py",
     "respraft/commands/stream_ids.py",
     "respraft/commands/strings_compiled.py",
@@ -27,6 +26,8 @@ MODULES: Final = (
     "respraft/engine/acl_users.py",
     "respraft/engine/batch.py",
     "respraft/engine/blocking.py",
+    "respraft/engine/budget.py",
+    "respraft/engine/charges.py",
     "respraft/engine/command_stats.py",
     "respraft/engine/context.py",
     "respraft/engine/costs.py",
@@ -35,6 +36,7 @@ MODULES: Final = (
     "respraft/engine/executor.py",
     "respraft/engine/key_scan.py",
     "respraft/engine/key_stats.py",
+    "respraft/engine/outcomes.py",
     "respraft/engine/resolver.py",
     "respraft/engine/scripting.py",
     "respraft/engine/state_machine.py",

@@ -69,6 +69,8 @@ class Compat:
         a rule holds for both spellings of a RAFT command."""
         self.acl_checks_all_script_calls: Final = level >= 3
         """ACL rules hold for SELECT and TIME in scripts, and `redis.acl_check_cmd` knows local commands."""
+        self.refuses_wrapped_as: Final = level >= 3
+        """`AS` inside RAFT.IF or RAFT.ONCE is an unknown command, not an internal error."""
         self.seeds_each_script: Final = level >= 3
         """Each script of a transaction has its own random numbers."""
         self.charges_script_overhead: Final = level >= 3

@@ -20,6 +20,7 @@ import uvloop
 
 from respraft import version
 from respraft.backup.new_cluster import noted
+from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import Config
 from respraft.engine.command_stats import Meter
@@ -89,6 +90,7 @@ def _keyspace(config: Config, store: StateStore) -> KeyspaceMachine:
     return KeyspaceMachine(
         store,
         lookup=lookup,
+        replay=replay,
         meter=Meter(time.perf_counter),
         read_bytes_max=config.storage.row_cache_bytes,
         changed_bytes_max=config.storage.state_write_buffer_bytes,

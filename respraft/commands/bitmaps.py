@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.engine.context import Context
-from respraft.engine.costs import COUNTED_BITS_PER_ELEMENT, spend_more
+from respraft.engine.costs import COUNTED_BITS_PER_ELEMENT
 from respraft.engine.definition import (
     DENY_OOM,
     FAST,
@@ -64,7 +64,7 @@ def bitcount(ctx: Context, args: Args) -> int:
         start, end = _range(first, last, length, in_bits=len(args) == 5 and _counts_bits(args[4]))
     else:
         raise syntax_error()
-    spend_more(ctx, max(0, end - start) // COUNTED_BITS_PER_ELEMENT)
+    ctx.budget.spend_more(max(0, end - start) // COUNTED_BITS_PER_ELEMENT)
     parts = ctx.string_parts(args[1], start >> 3, (end + 7) >> 3)
     return sum(_masked(offset, part, start, end).bit_count() for offset, part in parts)
 
@@ -105,7 +105,7 @@ def bitop(ctx: Context, args: Args) -> int:
     ctx.spend(len(sources))
     values = [ctx.get_string(key) or b"" for key in sources]
     length = max(map(len, values))
-    ctx.spend_bytes(length)  # Building the result from integers costs more than reading the strings.
+    ctx.budget.spend_bytes(length)  # Building the result from integers costs more than reading the strings.
     if not length:
         if ctx.delete(target):
             ctx.notify(GENERIC_EVENT, "del", target)

@@ -31,14 +31,14 @@ def keyslot(_ctx: Context, args: Args) -> int:
 def countkeysinslot(ctx: Context, args: Args) -> int:
     """Count the keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
     slot = _parse_slot(args[2])
-    return sum(read_keys(ctx, lambda keys: [len(_in_slot(slot, keys))]))
+    return sum(read_keys(ctx, args, lambda keys: [len(_in_slot(slot, keys))]))
 
 
 @command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ, differs=True)
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
     """Find keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
     slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
-    return read_keys(ctx, partial(_in_slot, slot), most)
+    return read_keys(ctx, args, partial(_in_slot, slot), most)
 
 
 def _parse_slot(text: bytes) -> int:

@@ -15,8 +15,9 @@ after a restart. Scripts that EVAL added are evicted when the cache is full (`ke
 from hashlib import sha1
 from typing import Final
 
+from respraft.engine.charges import spend_on_code
 from respraft.engine.context import Context
-from respraft.engine.costs import LONG_CODE_BYTES, spend_on_code
+from respraft.engine.costs import LONG_CODE_BYTES
 from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
@@ -33,7 +34,8 @@ from respraft.engine.definition import (
     counted,
 )
 from respraft.engine.documentation import help_reply
-from respraft.engine.scripting import Scripting, number_of_keys
+from respraft.engine.executor import CallingContext
+from respraft.engine.scripting import number_of_keys
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 
@@ -60,7 +62,7 @@ _HELP: Final = (
 def _spend_if_new(ctx: Context, text: bytes) -> bytes:
     """Charge for compiling a script that is not in the script cache; return its SHA-1."""
     name = _name_of(text)
-    if len(text) <= LONG_CODE_BYTES and ctx.scripting.scripts.get(name) is None:
+    if len(text) <= LONG_CODE_BYTES and ctx.keyspace.scripts.get(name) is None:
         spend_on_code(ctx, text)
     return name
 
@@ -70,50 +72,50 @@ def _name_of(text: bytes) -> bytes:
 
 
 @command("EVAL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
-def eval_(ctx: Context, args: Args) -> Reply:
+def eval_(ctx: CallingContext, args: Args) -> Reply:
     """Run a script, and cache it for EVALSHA."""
     number_of_keys(args)
     text = args[1]
-    scripting: Scripting = ctx.scripting
+    scripting = ctx.executor.scripting
     name = _spend_if_new(ctx, text)
     scripting.interpreter.compile(text)
-    if ctx.revision:
-        scripting.scripts.note(name, text, ctx.revision)
-    elif scripting.scripts.get(name) is None:
-        return scripting.needs_log(args)
+    if ctx.is_write:
+        ctx.keyspace.scripts.note(name, text, ctx.revision)
+    elif ctx.keyspace.scripts.get(name) is None:
+        raise scripting.needs_log(args)
     return scripting.run(args, text)
 
 
 @command("EVALSHA", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
-def evalsha(ctx: Context, args: Args) -> Reply:
+def evalsha(ctx: CallingContext, args: Args) -> Reply:
     """Run a script from the script cache."""
-    scripting: Scripting = ctx.scripting
+    scripting = ctx.executor.scripting
     return scripting.run(args, scripting.text_of(args[1]))
 
 
 @command("EVAL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
-def eval_ro(ctx: Context, args: Args) -> Reply:
+def eval_ro(ctx: CallingContext, args: Args) -> Reply:
     """Run a read-only script on this node."""
     _spend_if_new(ctx, args[1])
-    scripting: Scripting = ctx.scripting
+    scripting = ctx.executor.scripting
     return scripting.run(args, args[1], must_read=True)
 
 
 @command("EVALSHA_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
-def evalsha_ro(ctx: Context, args: Args) -> Reply:
+def evalsha_ro(ctx: CallingContext, args: Args) -> Reply:
     """Run a read-only script from the script cache on this node."""
-    scripting: Scripting = ctx.scripting
+    scripting = ctx.executor.scripting
     return scripting.run(args, scripting.text_of(args[1]), must_read=True)
 
 
 @command("SCRIPT|LOAD", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.WRITE, differs=True)
-def load(ctx: Context, args: Args) -> Reply:
+def load(ctx: CallingContext, args: Args) -> Reply:
     """Store a script on all nodes, also across restarts. Return its SHA-1."""
     text = args[2]
     spend_on_code(ctx, text)
-    ctx.scripting.interpreter.compile(text)
+    ctx.executor.scripting.interpreter.compile(text)
     name = _name_of(text)
-    if not ctx.scripting.scripts.load(name, text, ctx.revision):
+    if not ctx.keyspace.scripts.load(name, text, ctx.revision):
         raise ReplyError("ERR", "the scripts of SCRIPT LOAD take too much space. SCRIPT FLUSH deletes them")
     return name
 
@@ -122,7 +124,7 @@ def load(ctx: Context, args: Args) -> Reply:
 def exists(ctx: Context, args: Args) -> Reply:
     """Tell for each SHA-1 whether the script cache has it."""
     ctx.spend(len(args))
-    return [int(ctx.scripting.scripts.get(name.lower()) is not None) for name in args[2:]]
+    return [int(ctx.keyspace.scripts.get(name.lower()) is not None) for name in args[2:]]
 
 
 @command("SCRIPT|FLUSH", arity=-2, flags=NO_SCRIPT, kind=Kind.WRITE)
@@ -130,7 +132,7 @@ def flush(ctx: Context, args: Args) -> Reply:
     """Empty the script cache."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise ReplyError("ERR", "SCRIPT FLUSH only support SYNC|ASYNC option")
-    ctx.scripting.scripts.clear()
+    ctx.keyspace.scripts.clear()
     return OK
 
 

@@ -7,13 +7,12 @@ They are stored in a system table, like the script cache (`keyspace/system_table
 """
 
 from collections.abc import Iterator, Mapping
-from functools import partial
 from typing import Any, Final
 
 import msgspec
 
+from respraft.engine.charges import spend_on_code
 from respraft.engine.context import Context
-from respraft.engine.costs import spend_on_code
 from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
@@ -32,14 +31,13 @@ from respraft.engine.definition import (
     counted,
 )
 from respraft.engine.documentation import help_reply
+from respraft.engine.executor import CallingContext
 from respraft.engine.glob import compile_glob
 from respraft.engine.numbers import parse_int64
-from respraft.engine.scripting import Scripting, Writes, number_of_keys
+from respraft.engine.scripting import decode_function, function_key
 from respraft.keyspace.system_tables import SystemTable
-from respraft.lua.functions import Library, call, library_name, not_loadable
-from respraft.lua.functions import load as load_library
-from respraft.lua.interpreter import NeedsSeed, too_much_work
-from respraft.lua.shebang import script_flags
+from respraft.lua.functions import library_name, not_loadable
+from respraft.lua.interpreter import too_much_work
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.primitives import BadValue, Reader, encode_string
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
@@ -107,12 +105,10 @@ class _Stored(msgspec.Struct, array_like=True):
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(_Stored).decode
-_decode_function: Final = msgspec.msgpack.Decoder(tuple[bytes, bytes, list[str]]).decode
-"""Returns the library, the name and the flags of a function."""
 
 
 @command("FUNCTION|LOAD", arity=-3, flags=WRITE | DENY_OOM | NO_SCRIPT)
-def load(ctx: Context, args: Args) -> Reply:
+def load(ctx: CallingContext, args: Args) -> Reply:
     """Load a library; return its name."""
     options = [arg.upper() for arg in args[2:-1]]
     for arg, option in zip(args[2:-1], options, strict=True):
@@ -124,7 +120,7 @@ def load(ctx: Context, args: Args) -> Reply:
 @command("FUNCTION|DELETE", arity=3, flags=WRITE | NO_SCRIPT)
 def delete(ctx: Context, args: Args) -> Reply:
     """Delete a library."""
-    if args[2].startswith(b"@") or args[2] not in ctx.scripting.libraries:
+    if args[2].startswith(b"@") or args[2] not in ctx.keyspace.libraries:
         raise ReplyError("ERR", "Library not found")
     _delete(ctx, args[2])
     return OK
@@ -137,12 +133,12 @@ def flush(ctx: Context, args: Args) -> Reply:
         raise wrong_subcommand("FUNCTION", args[1])
     if len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC"):
         raise ReplyError("ERR", "FUNCTION FLUSH only supports SYNC|ASYNC option")
-    ctx.scripting.libraries.clear()
+    ctx.keyspace.libraries.clear()
     return OK
 
 
 @command("FUNCTION|LIST", arity=-2, flags=NO_SCRIPT, kind=Kind.READ)
-def list_(ctx: Context, args: Args) -> Reply:
+def list_(ctx: CallingContext, args: Args) -> Reply:
     """Describe libraries and their functions."""
     matches, with_code = None, False
     at = 2
@@ -166,15 +162,15 @@ def list_(ctx: Context, args: Args) -> Reply:
 
 
 @command("FUNCTION|DUMP", arity=2, flags=NO_SCRIPT, kind=Kind.READ)
-def dump(ctx: Context, _args: Args) -> Reply:
+def dump(ctx: CallingContext, _args: Args) -> Reply:
     """Return all libraries in the format of Redis."""
     codes = [library.code for library in _libraries(ctx).values()]
-    ctx.spend_more_bytes(sum(map(len, codes)))  # They are compressed.
+    ctx.budget.spend_more_bytes(sum(map(len, codes)))  # They are compressed.
     return seal(b"".join([bytes((_LIBRARY,)) + encode_string(code) for code in codes]))
 
 
 @command("FUNCTION|RESTORE", arity=-3, flags=WRITE | DENY_OOM | NO_SCRIPT)
-def restore(ctx: Context, args: Args) -> Reply:
+def restore(ctx: CallingContext, args: Args) -> Reply:
     """Load the libraries of FUNCTION DUMP."""
     if len(args) > 4:
         raise wrong_subcommand("FUNCTION", args[1])
@@ -183,21 +179,21 @@ def restore(ctx: Context, args: Args) -> Reply:
         text = "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         raise ReplyError("ERR", text)
     try:
-        codes = list(_codes(Reader(unseal(args[2]), ctx.spend, ctx.spend_more_bytes)))
+        codes = list(_codes(Reader(unseal(args[2]), ctx.spend, ctx.budget.spend_more_bytes)))
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
     if policy == b"FLUSH":
-        ctx.scripting.libraries.clear()
+        ctx.keyspace.libraries.clear()
     for code in codes:
         name = library_name(code)
-        if policy == b"APPEND" and name in ctx.scripting.libraries:
+        if policy == b"APPEND" and name in ctx.keyspace.libraries:
             raise ReplyError("ERR", f"Library {quoted(name)} already exists")
         _load(ctx, code, replace=True)
     return OK
 
 
 @command("FUNCTION|STATS", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
-def stats(ctx: Context, _args: Args) -> Reply:
+def stats(ctx: CallingContext, _args: Args) -> Reply:
     """Count libraries and functions. It never shows a running function."""
     libraries = _libraries(ctx)
     functions = sum([len(library.functions) for library in libraries.values()])
@@ -218,85 +214,58 @@ def help_(_ctx: Context, _args: Args) -> Reply:
 
 
 @command("FCALL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)
-def fcall(ctx: Context, args: Args) -> Reply:
+def fcall(ctx: CallingContext, args: Args) -> Reply:
     """Call a function."""
     return _call(ctx, args, must_read=False)
 
 
 @command("FCALL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
-def fcall_ro(ctx: Context, args: Args) -> Reply:
+def fcall_ro(ctx: CallingContext, args: Args) -> Reply:
     """Call a read-only function on this node."""
     return _call(ctx, args, must_read=True)
 
 
-def _call(ctx: Context, args: Args, *, must_read: bool) -> Reply:
-    stored = ctx.scripting.libraries.get(_key_of(args[1]))
+def _call(ctx: CallingContext, args: Args, *, must_read: bool) -> Reply:
+    stored = ctx.keyspace.libraries.get(function_key(args[1]))
     if stored is None:
         raise ReplyError("ERR", "Function not found")
     try:
         parse_int64(args[2])
     except ReplyError:
         raise ReplyError("ERR", "Bad number of keys provided") from None
-    library, function, flags = _decode_function(stored)
+    library, function, flags = decode_function(stored)
     reads = "no-writes" in flags
     if must_read and not reads:
         raise ReplyError("ERR", "Can not execute a script with write flag using *_ro command.")
-    scripting: Scripting = ctx.scripting
-    found = _find(scripting.libraries, library)
+    scripting = ctx.executor.scripting
+    found = _find(ctx.keyspace.libraries, library)
     if found is None:
         scripting.report_unloadable(library, _DAMAGED)
         raise not_loadable(library)
     ctx.budget.touch(len(found.code))
-
-    keys = number_of_keys(args)
-    interpreter, report = scripting.interpreter, partial(scripting.report_unloadable, library)
-    scripting.begin_script(read_only=reads)
-    try:
-        return call(
-            interpreter, found.code, function, args[3:], keys, scripting, scripting.seed(), report=report
-        )
-    except (Writes, NeedsSeed):
-        return scripting.needs_log(args)
-    finally:
-        scripting.end_script(args)
+    return scripting.run_function(args, library, found.code, function, read_only=reads)
 
 
-def only_reads(scripting: Scripting, args: Args) -> bool:
-    """Tell whether the script or the function of a command is declared read-only."""
-    name, text = args[0].upper(), args[1]
-    if name == b"FCALL":
-        function = scripting.libraries.get(_key_of(text))
-        return function is not None and "no-writes" in _decode_function(function)[2]
-    script = text if name == b"EVAL" else scripting.scripts.get(text.lower()) if name == b"EVALSHA" else None
-    try:
-        return script is not None and "no-writes" in (script_flags(script) or ())
-    except ReplyError:
-        return False
-
-
-def _load(ctx: Context, code: bytes, *, replace: bool) -> bytes:
+def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
     """Store a library, and an entry for each of its functions."""
-    libraries = ctx.scripting.libraries
+    libraries = ctx.keyspace.libraries
     name = library_name(code)
     if name in libraries:
         if not replace:
             raise ReplyError("ERR", f"Library '{quoted(name)}' already exists")
         _delete(ctx, name)
     spend_on_code(ctx, code)
-    ctx.scripting.begin_script(read_only=True)
     try:
-        library: Library = load_library(ctx.scripting.interpreter, code, ctx.scripting)
+        library = ctx.executor.scripting.load_library(code)
     except ReplyError as error:
         if error != too_much_work():
             raise
         raise ReplyError("ERR", "Error registering functions: ERR FUNCTION LOAD timeout") from None
-    finally:
-        ctx.scripting.end_library()
     functions = [(each.name, each.description, list(each.flags)) for each in library.functions]
     for function, _, flags in functions:
-        if _key_of(function) in libraries:
+        if function_key(function) in libraries:
             raise ReplyError("ERR", f"Function {quoted(function)} already exists")
-        libraries.put(_key_of(function), _encode((name, function, flags)), ctx.revision)
+        libraries.put(function_key(function), _encode((name, function, flags)), ctx.revision)
     libraries.put(name, _encode(_Stored(code, functions)), ctx.revision)
     if len(libraries) > FUNCTIONS_MAX:
         raise ReplyError("ERR", f"too many functions: at most {FUNCTIONS_MAX}. FUNCTION DELETE makes room")
@@ -304,13 +273,13 @@ def _load(ctx: Context, code: bytes, *, replace: bool) -> bytes:
 
 
 def _delete(ctx: Context, name: bytes) -> None:
-    libraries = ctx.scripting.libraries
+    libraries = ctx.keyspace.libraries
     found = _find(libraries, name)
     if found is None:
         keys = [key for key in libraries.names() if key.startswith(b"@")]
-        keys = [key for key in keys if _decode_function(libraries.get(key))[0] == name]
+        keys = [key for key in keys if decode_function(libraries.get(key) or b"")[0] == name]
     else:
-        keys = [_key_of(function) for function, _, _ in found.functions]
+        keys = [function_key(function) for function, _, _ in found.functions]
     for key in keys:
         libraries.delete(key)
     libraries.delete(name)
@@ -329,15 +298,15 @@ def library_codes(texts: SystemTable) -> list[bytes]:
     return [library.code for library in _by_name(texts).values() if library is not None]
 
 
-def _libraries(ctx: Context) -> Mapping[bytes, _Stored]:
+def _libraries(ctx: CallingContext) -> Mapping[bytes, _Stored]:
     """Return all libraries that can be loaded, and charge for decoding them."""
     libraries = {}
-    for name, library in _by_name(ctx.scripting.libraries).items():
+    for name, library in _by_name(ctx.keyspace.libraries).items():
         if library is None:
-            ctx.scripting.report_unloadable(name, _DAMAGED)
+            ctx.executor.scripting.report_unloadable(name, _DAMAGED)
             continue
         ctx.budget.touch(len(library.code))
-        if ctx.charges_bytes:
+        if ctx.budget.counts_rows:
             ctx.spend(1 + len(library.functions))
         libraries[name] = library
     return libraries
@@ -354,11 +323,6 @@ def _find(texts: SystemTable, name: bytes) -> _Stored | None:
         return _decode(texts.get(name) or b"")
     except msgspec.DecodeError:
         return None
-
-
-def _key_of(function: bytes) -> bytes:
-    """Return the table key of a function. Names ignore case."""
-    return b"@" + function.lower()
 
 
 def _described(name: bytes, library: _Stored, *, with_code: bool) -> dict[bytes, Any]:

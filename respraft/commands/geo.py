@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.sorted_sets import store, zadd
 from respraft.engine.context import Context
-from respraft.engine.costs import AREA_ELEMENTS, spend_more
+from respraft.engine.costs import AREA_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
 from respraft.engine.numbers import format_long_double, parse_double, parse_int64
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
@@ -316,14 +316,14 @@ def _found(ctx: Context, search: Search, key: bytes) -> list[Found]:
     if search.centre is None or places.empty:
         return []
     limit = search.count if search.any else 0
-    work_left = ctx.work_left
+    work_before = ctx.budget.work_used
     found: list[Found] = []
     for one in _inside(ctx, search, places):
         found.append(one)
         if len(found) == limit:
             break
-    looked_at = work_left - ctx.work_left
-    spend_more(ctx, (looked_at if search.radius is not None else 2 * looked_at) + len(found))
+    looked_at = ctx.budget.work_used - work_before
+    ctx.budget.spend_more((looked_at if search.radius is not None else 2 * looked_at) + len(found))
     if search.order:
         found.sort(key=lambda one: one.distance, reverse=search.order == b"DESC")
     return found[: search.count] if search.count else found

@@ -8,8 +8,9 @@ from operator import itemgetter
 from typing import Final
 
 from respraft.commands.keys import scan_elements
+from respraft.engine.charges import spend_on_draws
 from respraft.engine.context import Context
-from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT, spend_on_draws
+from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.numbers import (
@@ -195,7 +196,7 @@ def _read_all(ctx: Context, args: Args) -> list[bytes]:
     if not found.collection:
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
         return found.flat()
-    ctx.spend_bytes(found.size)
+    ctx.budget.spend_bytes(found.size)
 
     def part(first: int, last: int) -> list[bytes]:
         return [each for item in found.items_at(list(range(first, last))) for each in item]

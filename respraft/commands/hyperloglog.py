@@ -20,7 +20,7 @@ from typing import Final
 
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.engine.context import Context
-from respraft.engine.costs import SPARSE_BYTES_PER_ELEMENT, spend_more
+from respraft.engine.costs import SPARSE_BYTES_PER_ELEMENT
 from respraft.engine.definition import (
     ADMIN,
     ALL,
@@ -86,7 +86,7 @@ def pfadd(ctx: Context, args: Args) -> int:
         if not _set_dense(ctx, key, value, wanted):
             return 0
     elif len(wanted) <= FEW:
-        spend_more(ctx, len(value) // SPARSE_BYTES_PER_ELEMENT)
+        ctx.budget.spend_more(len(value) // SPARSE_BYTES_PER_ELEMENT)
         changed = _set_sparse(value, wanted)
         if changed == value:
             return 0
@@ -118,7 +118,7 @@ def pfmerge(ctx: Context, args: Args) -> SimpleString:
     values = _present(ctx, args[1:])
     dense = any(value[4] == _DENSE for value in values)
     if dense:
-        spend_more(ctx, REGISTERS // 50)
+        ctx.budget.spend_more(REGISTERS // 50)
     _store(ctx, args[1], ctx.string_length(args[1]) or _EMPTY_BYTES, {}, _union(values), dense=dense)
     ctx.notify(STRING_EVENT, "pfadd", args[1])
     return OK

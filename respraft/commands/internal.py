@@ -93,7 +93,7 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
     The rules of an unreadable user are added to those that are certain. That repairs it.
     """
     name, base, rules = args[2], args[3], args[4:]
-    texts = ctx.scripting.users
+    texts = ctx.keyspace.users
     stored = texts.get(name)
     if stored is None and len(texts) >= USERS_MAX:
         raise ReplyError("ERR", f"there are {USERS_MAX} users already. ACL DELUSER removes some")
@@ -109,7 +109,7 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
 @command("ACL|DELUSER", arity=-3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def delete_users(ctx: Context, args: Args) -> int:
     """Delete users; return how many there were."""
-    texts = ctx.scripting.users
+    texts = ctx.keyspace.users
     found = [name for name in dict.fromkeys(args[2:]) if name in texts]
     for name in found:
         texts.delete(name)
@@ -120,7 +120,7 @@ def delete_users(ctx: Context, args: Args) -> int:
 @command("ACL|LOAD", arity=-2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def load_users(ctx: Context, args: Args) -> SimpleString:
     """Replace all users: ACL LOAD [name rules ...]."""
-    texts = ctx.scripting.users
+    texts = ctx.keyspace.users
     users = list(zip(args[2::2], args[3::2], strict=True))
     for name, rules in users if ctx.compat.acl_normal_form else ():
         if load_user(name, rules, compat=ctx.compat).unreadable:
@@ -137,14 +137,14 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
 @command("SHORTAGE|BEGIN", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def begin(ctx: Context, args: Args) -> SimpleString:
     """Record that the disk of a node is nearly full: SHORTAGE BEGIN node."""
-    ctx.scripting.shortages.put(args[2], b"%d" % (ctx.now_ms + LASTS_MS), ctx.revision)
+    ctx.keyspace.shortages.put(args[2], b"%d" % (ctx.now_ms + LASTS_MS), ctx.revision)
     return OK
 
 
 @command("SHORTAGE|END", arity=3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def end(ctx: Context, args: Args) -> SimpleString:
     """Record that a node has free disk space again: SHORTAGE END node."""
-    ctx.scripting.shortages.delete(args[2])
+    ctx.keyspace.shortages.delete(args[2])
     return OK
 
 

@@ -114,7 +114,7 @@ def lrange(ctx: Context, args: list[bytes]) -> list[bytes]:
     found = ctx.open(List, args[1])
     first, last = slice_of(start, stop, len(found))
     if first < last:
-        ctx.spend_bytes(found.size * (last - first) // len(found))
+        ctx.budget.spend_bytes(found.size * (last - first) // len(found))
     return read_all(
         ctx, args, found, last - first, lambda start, stop: list(found.elements(first + start, first + stop))
     )

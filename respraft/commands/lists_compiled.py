@@ -6,7 +6,7 @@ This is the hot path of queues. `lists.py` is not compiled, like all modules tha
 from collections.abc import Sequence
 
 from respraft.engine.context import Context
-from respraft.engine.costs import FRONT_ELEMENTS, spend_more
+from respraft.engine.costs import FRONT_ELEMENTS
 from respraft.engine.effects import LIST_EVENT
 from respraft.keyspace.lists import List
 
@@ -32,7 +32,7 @@ def take(ctx: Context, key: bytes, changed: List, count: int, *, front: bool) ->
     """Pop elements of a list that is open, and store what is left."""
     ctx.spend(min(count, len(changed)))
     if front and changed.collection:
-        spend_more(ctx, FRONT_ELEMENTS)
+        ctx.budget.spend_more(FRONT_ELEMENTS)
     popped = changed.pop(count, front=front)
     ctx.save(key, changed, LIST_EVENT, "lpop" if front else "rpop")
     return popped

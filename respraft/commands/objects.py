@@ -211,9 +211,9 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         payload = unseal(args[3])
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
-    work_left = ctx.work_left
+    work_before = ctx.budget.work_used
     try:
-        value = decode_value(payload, ctx.spend, ctx.spend_more_bytes)
+        value = decode_value(payload, ctx.spend, ctx.budget.spend_more_bytes)
     except BadValue:
         raise ReplyError("ERR", "Bad data format") from None
     deleted = ctx.delete(key)
@@ -231,7 +231,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         ctx.set_expiry(key, expire_at)
     # An element costs more than in other commands. A large value can be restored nevertheless, but a script
     # or a transaction can do little more then.
-    ctx.work_left -= RESTORED_ELEMENTS * (work_left - ctx.work_left)
+    ctx.budget.overdraw(RESTORED_ELEMENTS * (ctx.budget.work_used - work_before))
     ctx.notify(GENERIC_EVENT, "restore", key)
     return OK
 

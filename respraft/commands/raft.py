@@ -16,10 +16,6 @@ that remembers the highest token refuses every older holder.
 
     MULTI; SET lock worker-7 NX PX 10000; RAFT.REVISION lock; EXEC     ->  OK, 8812101632
     RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
-
-Two changes do not rewrite the record of a key. SWAPDB gives its revision to all keys of both databases. A
-hash with an expired field has a provisional revision until the field is removed, usually within a tick. No
-condition holds for such a hash, because more fields may have expired since its revision was read.
 """
 
 from typing import Final
@@ -27,12 +23,12 @@ from typing import Final
 import msgspec
 
 from respraft.engine.arguments import parse_from
-from respraft.engine.context import Context, ExpiryAhead
+from respraft.engine.context import Context
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
-from respraft.engine.effects import PLACE_BITS
+from respraft.engine.executor import CallingContext
 from respraft.engine.numbers import parse_int64
-from respraft.keyspace.record import parts_expiry_of, revision_in
+from respraft.engine.revisions import holds, revision_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
 
@@ -41,9 +37,6 @@ CLIENT_ID_BYTES_MAX: Final = 128
 
 REPLY_BYTES_MAX: Final = 64 << 10
 """A longer reply is not kept, because it would take the place of hundreds of others."""
-
-_LAST_PLACE: Final = (1 << PLACE_BITS) - 1
-"""The place in an entry at which expired fields are removed. The place before it is the provisional one."""
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -61,21 +54,21 @@ _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
     arity=-4,
     flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
 )
-def once(ctx: Context, args: Args) -> Reply:
+def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
     client, sequence = args[1], parse_from(args[2], 1, "sequence must be an integer from 1 on")
     if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
         raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
-    last = ctx.executed.last(client)
+    last = ctx.keyspace.executed.last(client)
     if sequence <= last:
         return _first_reply(ctx, client, sequence)
     if sequence > last + 1:
         raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
     try:
-        reply: Reply = ctx.call_any(args[3:])
+        reply = ctx.executor.call_wrapped(args[3:])
     except ReplyError as limit:
         reply = limit.caught()
-    ctx.executed.add(client, sequence, _stored(reply), ctx.revision)
+    ctx.keyspace.executed.add(client, sequence, _stored(reply), ctx.revision)
     return reply
 
 
@@ -105,18 +98,17 @@ def revision(ctx: Context, args: Args) -> int:
     flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
     keys=FIRST,
 )
-def if_(ctx: Context, args: Args) -> Reply:
+def if_(ctx: CallingContext, args: Args) -> Reply:
     """Run a command if a key still has a revision; revision 0 means that the key must be absent."""
     expected, found = parse_int64(args[2]), revision_of(ctx, args[1])
-    if not _holds(ctx, args[1], expected, found):
+    if not holds(ctx, args[1], expected, found):
         why = "fields of the key have expired" if found == expected else f"the key has revision {found}"
         raise ReplyError("CHANGED", f"{why}. The command was not executed")
-    reply: Reply = ctx.call_any(args[3:])
-    return reply
+    return ctx.executor.call_wrapped(args[3:])
 
 
 def _first_reply(ctx: Context, client: bytes, sequence: int) -> Encoded:
-    stored = ctx.executed.reply(client, sequence)
+    stored = ctx.keyspace.executed.reply(client, sequence)
     if stored is None:
         text = "this request was executed once, earlier. Its reply is not kept any more"
         raise ReplyError("EXECUTED", text)
@@ -128,42 +120,3 @@ def _stored(reply: Reply) -> bytes | None:
     """Return a reply as it is sent in RESP2 and RESP3, once if both are equal; None if it is too long."""
     forms = [encode_short(reply, protocol, REPLY_BYTES_MAX) for protocol in (RESP2, RESP3)]
     return None if None in forms else _encode(forms[: len(set(forms))])
-
-
-def revision_of(ctx: Context, key: bytes) -> int:
-    """Return the revision of the last change of a key; 0 if there is no such key."""
-    record = ctx.find(key)
-    if record is None:
-        return 0
-    last = max(record.revision, ctx.swap_revision())
-    return max(last, (last | _LAST_PLACE) - 1) if _has_expired_fields(ctx, key) else last
-
-
-def has_revision(ctx: Context, key: bytes, expected: int) -> bool:
-    """Tell whether a watched key has not changed. `expected` is `Watched.revision`."""
-    found = revision_of(ctx, key)
-    if expected >= 0 or not ctx.compat.exact_revisions:
-        return _holds(ctx, key, expected, found)
-    since, data = -expected, ctx.data
-    expired = data.get(key)
-    return not (
-        found
-        or (expired is not None and revision_in(expired) >= since)
-        or ctx.swap_revision() >= since
-        or data.removals.may_have_existed(data.number, key, since)
-    )
-
-
-def _holds(ctx: Context, key: bytes, expected: int, found: int) -> bool:
-    return found == expected and not (found and _has_expired_fields(ctx, key))
-
-
-def _has_expired_fields(ctx: Context, key: bytes) -> bool:
-    """Tell whether a key is a hash with expired fields that are not removed yet."""
-    stored = ctx.data.get(key)
-    if stored is None or not ctx.compat.exact_revisions:
-        return False
-    expire_at = parts_expiry_of(stored)
-    if ctx.log_time_ms < expire_at <= ctx.now_ms:
-        raise ExpiryAhead
-    return expire_at <= ctx.now_ms

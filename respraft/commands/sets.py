@@ -6,8 +6,9 @@ from typing import Final
 
 from respraft.commands.keys import scan_elements
 from respraft.engine.arguments import parse_from, parse_pop_count
+from respraft.engine.charges import spend_on_draws, spend_on_pops
 from respraft.engine.context import Context
-from respraft.engine.costs import PACKED_PER_ELEMENT, spend_on_draws, spend_on_pops
+from respraft.engine.costs import PACKED_PER_ELEMENT
 from respraft.engine.definition import (
     ALL,
     DENY_OOM,
@@ -98,7 +99,7 @@ def smembers(ctx: Context, args: Args) -> SetReply:
     if not found.collection:
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
         return SetReply(list(found.members()))
-    ctx.spend_bytes(found.size)
+    ctx.budget.spend_bytes(found.size)
     return SetReply(
         read_all(ctx, args, found, len(found), lambda first, last: found.members_at(list(range(first, last))))
     )
@@ -205,7 +206,7 @@ def _members(ctx: Context, found: Set) -> list[bytes]:
     """Return all members, and charge for them."""
     ctx.spend(len(found) // (1 if found.collection else PACKED_PER_ELEMENT))
     if found.collection:
-        ctx.spend_bytes(found.size)
+        ctx.budget.spend_bytes(found.size)
     return list(found.members())
 
 
@@ -221,7 +222,7 @@ def _intersection(ctx: Context, sets: list[Set], limit: int = 0) -> list[bytes]:
     common: list[bytes] = []
     while members := list(islice(candidates, at_once)):
         ctx.spend(len(members))
-        ctx.spend_bytes(sum(map(len, members)))
+        ctx.budget.spend_bytes(sum(map(len, members)))
         for other in others:
             members = _filtered(ctx, members, other, wanted=True)
         common += members

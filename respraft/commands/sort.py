@@ -97,7 +97,7 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
     if record.type not in (LIST, SET, SORTED_SET):
         raise wrong_type()
     unsorted = options.unsorted
-    in_script = ctx.scripting.running and ctx.compat.redis_edge_replies
+    in_script = ctx.in_script and ctx.compat.redis_edge_replies
     if unsorted and record.type == SET and (in_script or options.target is not None):
         # A set has no order, and what is stored must not depend on chance.
         unsorted, options.by, options.alphabetical = False, None, True

@@ -11,8 +11,8 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from respraft.commands.sorted_sets import store
 from respraft.engine.arguments import slice_of
+from respraft.engine.charges import spend_on_elements, spend_on_ranks
 from respraft.engine.context import Context
-from respraft.engine.costs import spend_more, spend_on_elements, spend_on_ranks
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
 from respraft.engine.effects import SORTED_SET_EVENT
 from respraft.engine.numbers import parse_int64, parse_limit
@@ -268,7 +268,7 @@ def _remove(ctx: Context, key: bytes, changed: SortedSet, start: int, stop: int,
     else:
         ctx.spend(stop - start)
         spend_on_ranks(ctx, changed, 3)
-        spend_more(ctx, 2 * (stop - start))
+        ctx.budget.spend_more(2 * (stop - start))
         for entry in list(islice(changed.entries_from(start), stop - start)):
             changed.remove_entry(entry)
     ctx.save(key, changed, SORTED_SET_EVENT, event)

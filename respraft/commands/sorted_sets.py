@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 from respraft.commands.keys import scan_elements
 from respraft.engine.arguments import parse_pop_count, parse_pop_options
 from respraft.engine.blocking import parse_timeout, waits_for
+from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
 from respraft.engine.context import Context
-from respraft.engine.costs import spend_on_draws, spend_on_pops, spend_on_ranks
 from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,

@@ -1,7 +1,7 @@
 """Streams for DUMP and RESTORE: a stream with its groups as one value, and back."""
 
 from respraft.engine.context import Context
-from respraft.engine.costs import STREAM_ELEMENTS, spend_more
+from respraft.engine.costs import STREAM_ELEMENTS
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream
 from respraft.rdb.streams import GroupValue, Pending, StreamNode, StreamValue
@@ -11,7 +11,7 @@ def read_stream(ctx: Context, key: bytes) -> StreamValue:
     """Return everything that a stream has."""
     stream = ctx.open(Stream, key)
     ctx.spend(stream.length)
-    spend_more(ctx, STREAM_ELEMENTS + stream.length)
+    ctx.budget.spend_more(STREAM_ELEMENTS + stream.length)
     return describe_stream(ctx, stream, [StreamNode(*run) for run in stream.runs()])
 
 

@@ -5,8 +5,9 @@ from typing import Any, Final, NamedTuple
 from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
 from respraft.commands.stream_reads import active_consumer
 from respraft.commands.streams import entry_reply, find_stream
+from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.costs import PENDING_ELEMENTS, spend_more, spend_on_nodes
+from respraft.engine.costs import PENDING_ELEMENTS
 from respraft.engine.definition import (
     DENY_OOM,
     FAST,
@@ -167,7 +168,7 @@ def xpending(ctx: Context, args: Args) -> list[Any]:
             found.append([format_id(pending.id), name, idle_ms, pending.deliveries])
             if len(found) == wanted.most:
                 break
-    spend_more(ctx, len(found))
+    ctx.budget.spend_more(len(found))
     return found
 
 
@@ -211,7 +212,7 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
             cursor = pending.id
             break
         ctx.spend(1)
-        spend_more(ctx, PENDING_ELEMENTS)
+        ctx.budget.spend_more(PENDING_ELEMENTS)
         fields = stream.get(pending.id)
         if fields is None or _is_idle(ctx, pending, idle_ms_min):
             if fields is not None and only_ids:
@@ -275,7 +276,7 @@ def _claim(
     group.assign(entry_id, consumer, claim.delivered_ms, deliveries)
     if claim.only_ids:
         return format_id(entry_id)
-    ctx.spend_bytes(sum(map(len, fields)))
+    ctx.budget.spend_bytes(sum(map(len, fields)))
     return entry_reply((entry_id, fields))
 
 

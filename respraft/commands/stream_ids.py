@@ -7,7 +7,7 @@ import re
 import struct
 from typing import Final
 
-from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID
+from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, next_id
 from respraft.resp.errors import ReplyError
 
 UINT64_MAX: Final = (1 << 64) - 1
@@ -35,13 +35,6 @@ def make_id(milliseconds: int, sequence: int) -> bytes:
 def format_id(entry_id: bytes) -> bytes:
     """Return an id as clients see it."""
     return b"%d-%d" % _two_longs.unpack(entry_id)
-
-
-def next_id(entry_id: bytes) -> bytes | None:
-    """Return the next id; None after the highest one."""
-    if entry_id == HIGHEST_ID:
-        return None
-    return (int.from_bytes(entry_id, "big") + 1).to_bytes(16, "big")
 
 
 def previous_id(entry_id: bytes) -> bytes:

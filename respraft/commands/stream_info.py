@@ -7,7 +7,7 @@ from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.engine.context import Context
-from respraft.engine.costs import spend_more
+from respraft.engine.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
 from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
@@ -27,10 +27,6 @@ _HELP: Final = (
 
 _LISTED: Final = 10
 """How many entries XINFO STREAM FULL lists without COUNT."""
-
-_GROUP_ELEMENTS: Final = 12
-_LISTED_ELEMENTS: Final = 2
-"""The work of XINFO STREAM FULL for a group, and for a pending entry, besides one element for each."""
 
 
 @command("XINFO|STREAM", arity=-3, flags=READONLY, keys=SECOND, work=18)
@@ -120,11 +116,11 @@ def _entries_read(group: Group) -> int | None:
 def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[bytes, Any]:
     """Return a group with its consumers, and the first `count` pending entries of each; 0: all entries."""
     ctx.spend(group.consumers)
-    spend_more(ctx, _GROUP_ELEMENTS)
+    ctx.budget.spend_more(INFO_GROUP_ELEMENTS)
     pending = []
     for entry in islice(group.pending_entries(), count or None):
         ctx.spend(1)
-        spend_more(ctx, _LISTED_ELEMENTS)
+        ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
         name = group.consumer_of(entry.consumer).name
         pending.append([format_id(entry.id), name, entry.delivered_ms, entry.deliveries])
     consumers = []
@@ -132,7 +128,7 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
         own = []
         for entry in islice(group.pending_entries(consumer=consumer), count or None):
             ctx.spend(1)
-            spend_more(ctx, _LISTED_ELEMENTS)
+            ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
             own.append([format_id(entry.id), entry.delivered_ms, entry.deliveries])
         consumers.append(
             {

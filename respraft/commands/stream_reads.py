@@ -4,17 +4,18 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from respraft.commands.stream_ids import format_id, next_id, parse_id, previous_id
+from respraft.commands.stream_ids import format_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.engine.blocking import Waits
+from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, spend_more, spend_on_nodes
+from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS
 from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.stream_groups import Consumer, Group
-from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream
+from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, NullArray, PairMap
 
@@ -199,13 +200,13 @@ def _pending(
     found: list[Any] = []
     most = min(count, consumer.pending) if count else consumer.pending
     ctx.spend(most)
-    spend_more(ctx, most * PENDING_ELEMENTS)
+    ctx.budget.spend_more(most * PENDING_ELEMENTS)
     for pending in list(islice(group.pending_entries(start, consumer=consumer), count or None)):
         fields = stream.get(pending.id)
         if fields is None:
             found.append([format_id(pending.id), NULL_ARRAY])
         else:
-            ctx.spend_bytes(sum(map(len, fields)))
+            ctx.budget.spend_bytes(sum(map(len, fields)))
             group.assign(pending.id, consumer, ctx.now_ms, pending.deliveries + 1)
             found.append(entry_reply((pending.id, fields)))
     return found
@@ -225,7 +226,7 @@ def _open_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group]:
 def _parse_read_id(ctx: Context, stream: Stream | None, text: bytes) -> bytes:
     """Return the id behind which XREAD begins."""
     # Log entries refuse `+` at every feature level.
-    last = text == b"+" and not ctx.revision
+    last = text == b"+" and not ctx.is_write
     if text != b"$" and not last:
         return parse_id(text)
     if stream is None:

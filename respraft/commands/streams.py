@@ -12,18 +12,17 @@ from respraft.commands.stream_ids import (
     MILLISECONDS_BYTES,
     format_id,
     make_id,
-    next_id,
     parse_end,
     parse_id,
     parse_start,
 )
+from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.costs import spend_more, spend_on_nodes
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, Pushes, command
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.record import STREAM
-from respraft.keyspace.streams import LOWEST_ID, Stream
+from respraft.keyspace.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
 
@@ -85,11 +84,11 @@ def take_entries(
     for entry in entries:
         fields = entry[1]
         ctx.spend(len(fields) // 2)
-        ctx.spend_bytes(sum(map(len, fields)))
+        ctx.budget.spend_bytes(sum(map(len, fields)))
         found.append(entry)
         if len(found) == count:
             break
-    spend_more(ctx, len(found))
+    ctx.budget.spend_more(len(found))
     return found
 
 

@@ -50,13 +50,13 @@ LCS_BITS: Final = 1024
 """LCS is charged one element for comparing one byte with this many bytes."""
 
 
-@command("GET", arity=2, flags=READONLY | FAST, keys=FIRST, together=get_many)
+@command("GET", arity=2, flags=READONLY | FAST, keys=FIRST, batch=get_many)
 def get(ctx: Context, args: Args) -> bytes | None:
     """Return a string."""
     return ctx.get_string(args[1])
 
 
-@command("SET", arity=-3, flags=WRITE | DENY_OOM, keys=FIRST, together=set_many)
+@command("SET", arity=-3, flags=WRITE | DENY_OOM, keys=FIRST, batch=set_many)
 def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
     """Set a string. With GET, return the old one."""
     key, value = args[1], args[2]
@@ -86,14 +86,14 @@ def setnx(ctx: Context, args: Args) -> int:
     return 1
 
 
-@command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, together=setex_many)
+@command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=setex_many)
 def setex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some seconds."""
     _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"EX"], "setex"))
     return OK
 
 
-@command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, together=psetex_many)
+@command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=psetex_many)
 def psetex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some milliseconds."""
     _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"PX"], "psetex"))
@@ -241,7 +241,7 @@ def setrange(ctx: Context, args: Args) -> int:
     return length
 
 
-@command("INCR", arity=2, flags=WRITE | DENY_OOM | FAST, keys=FIRST, together=incr_many)
+@command("INCR", arity=2, flags=WRITE | DENY_OOM | FAST, keys=FIRST, batch=incr_many)
 def incr(ctx: Context, args: Args) -> int:
     """Add 1 to a number; return the sum."""
     return increment(ctx, args[1], 1)

@@ -30,7 +30,7 @@ _INT64_DIGITS: Final = 19
 
 
 def get_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
-    """GET key. Stop in front of a large value or another type, and when the context's bytes are used up."""
+    """GET key. Stop in front of a large value or another type, and when the turn's budget is used up."""
     replies: list[Reply] = []
     missing = _get_strings(context, columns[0], replies)
     context.lookups.missing += missing
@@ -46,8 +46,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
             if stored is None:
                 missing += 1
                 replies.append(None)
-                continue
-            if stored[0] == STRING:  # Neither an expire time nor a reference.
+            elif stored[0] == STRING:  # Neither an expire time nor a reference.
                 replies.append(stored[VALUE_AT:])
             elif stored[0] != STRING | HAS_TTL:
                 return missing
@@ -56,8 +55,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
             else:
                 missing += 1
                 replies.append(None)
-            context.bytes_left -= len(stored)
-            if context.bytes_left < 0:
+            if not context.budget.charge_batched_read(0 if stored is None else len(stored)):
                 return missing
     return missing
 
@@ -90,7 +88,7 @@ def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
             replies.append(increment(context, key, 1))
         except ReplyError as error:  # `increment` has changed nothing.
             replies.append(error.caught())
-        context.revision += context.step
+        context.revision += context.revision_step
     return replies
 
 
@@ -147,5 +145,5 @@ def _set_strings(
             context.notify(STRING_EVENT, "set", key)
             if expiries is not None:
                 context.notify(GENERIC_EVENT, "expire", key)
-            context.revision += context.step
+            context.revision += context.revision_step
     return [OK] * len(keys)

@@ -10,17 +10,13 @@ command that they forbid. The node of the client has checked it before, but may 
 change.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Final
 
 from respraft.compat import NEW_CLUSTER
 from respraft.engine.acl import COMMAND, KEY, Denial, User, is_normal, load_user
-from respraft.engine.context import Context
 from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.system_tables import SystemTable
-from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Reply
 
 AS: Final = b"AS"
 """First word of a command that names its user. What a client sends under this name never gets into a
@@ -132,71 +128,6 @@ def original(args: Args) -> Args:
     return args[2:] if args[0] == AS else args
 
 
-class Access:
-    """Checks the commands of a batch before they run."""
-
-    def __init__(
-        self,
-        users: Users,
-        find: Callable[[Args], Definition],
-        find_all: Callable[[Sequence[Args]], list[Definition]],
-    ) -> None:
-        """Check against `users`. `find` returns the definition of a command, and `find_all` those of many."""
-        self._users = users
-        self._find = find
-        self._find_all = find_all
-        self.attributed: Final = Definition(name=AS, arity=-3, kind=Kind.WRITE, function=_unchecked)
-        """The definition of commands that name their user, until `check` has replaced it."""
-
-    def check(
-        self, commands: Sequence[Args], definitions: list[Definition], *, inside: bool
-    ) -> tuple[Sequence[Args], list[Definition], list[User | None]]:
-        """Return the commands without the names, their definitions, and the user of each one.
-
-        A command that is not allowed gets a definition that refuses it. A user who may do everything is None,
-        and no users means that none of them is limited.
-
-        Args:
-            commands: Of a batch, or of a transaction.
-            definitions: One for each command.
-            inside: It is a transaction. Nobody else checks its reads after a change of the rules.
-        """
-        default = self._users.limited_default
-        all_checked = inside and self._users.compat.acl_checks_reads_in_multi
-        # isinstance() also accepts lists if `Columns` is compiled, because lists are registered as sequences.
-        if type(commands) is Columns and commands.name == AS:
-            columns = self._plain_columns(commands)
-            if columns is not None:
-                return columns, self._find_all(columns), []
-        plain: list[Args] = []
-        users: list[User | None] = []
-        found: list[Definition] = []
-        for args, given in zip(commands, definitions, strict=True):
-            definition, user = given, default
-            if definition is self.attributed:
-                name, args = args[1], args[2:]  # noqa: PLW2901
-                definition, user = self._find(args), self._users[name]
-                if user is None and name != DEFAULT:
-                    definition = _REFUSED_USER
-            if user is not None and user.may_do_all:
-                user = None
-            if user is not None and (all_checked or given is self.attributed or needs_check(definition)):
-                denial = user.denial(definition, args)
-                if denial is not None:
-                    definition = _refusing(definition, denial)
-            plain.append(args)
-            users.append(user)
-            found.append(definition)
-        return plain, found, users
-
-    def _plain_columns(self, commands: Columns) -> Columns | None:
-        """Return the commands if all are the same command of one user, who may do everything."""
-        names, words, *arguments = commands.arguments
-        user = self._users[names[0]]
-        alike = bool(arguments) and len(set(names)) == len(set(words)) == 1
-        return Columns(words[0], arguments) if alike and user is not None and user.may_do_all else None
-
-
 def needs_check(definition: Definition) -> bool:
     """Tell whether the access is checked when the command runs."""
     return not definition.flags & INTERNAL and (definition.kind is Kind.WRITE or definition.flags & CALLS > 0)
@@ -213,21 +144,3 @@ def refuse(definition: Definition, denial: Denial) -> ReplyError:
     else:
         what = f"access one of the {'keys' if denial.reason == KEY else 'channels'} used as arguments"
     return ReplyError("NOPERM", f"this user has no permissions to {what}")
-
-
-def _refusing(definition: Definition, denial: Denial) -> Definition:
-    def function(_context: Context, _args: Args) -> Reply:
-        raise refuse(definition, denial)
-
-    return Definition(name=definition.name, arity=-1, kind=definition.kind, function=function)
-
-
-def _deleted(_context: Context, _args: Args) -> Reply:
-    raise ReplyError("NOPERM", "the user of this connection was deleted. Log in again")
-
-
-def _unchecked(_context: Context, _args: Args) -> Any:
-    raise AssertionError("`Access.check` replaces this definition")
-
-
-_REFUSED_USER: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_deleted)

@@ -1,18 +1,18 @@
-"""Commands that are ready to run, and which neighbours among them can run together."""
+"""Lists of commands that are ready to run, and the batches among them.
+
+A batch is a series of consecutive calls of one command that has a `BatchFunction`, with equally many
+arguments and in one database. Batches carry the throughput of pipelines. The records of all other commands
+are read from the store in advance, in one call for each database.
+"""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from operator import itemgetter
-from typing import Any, Final
+from typing import Final
 
-from respraft.commands.list_handoff import POPS, PUSHES, may_pass, pass_on
-from respraft.engine.context import Context
+from respraft.engine.acl import User
 from respraft.engine.definition import FIRST, Args, Definition, Kind, keys_of
 from respraft.keyspace.database import Database
-from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.columns import UNIFORM_MIN, Columns, columns_of
-from respraft.resp.errors import ReplyError, unknown_command, wrong_arity
-from respraft.resp.replies import Reply
 
 PREFETCH_MIN: Final = 3
 """Fewer commands read their records from the store themselves."""
@@ -22,87 +22,101 @@ PREFETCH_KEYS_MAX: Final = 20_000
 millions of keys, and is often refused before it uses most of them."""
 
 
-@dataclass(slots=True)
 class Calls:
-    """Commands that are ready to run."""
+    """The writes of an entry, some reads, or the commands of a transaction. `Resolver` makes them."""
 
-    commands: Sequence[Args]
-    databases: Sequence[int]
-    """One for each command. Empty: all run in database 0."""
-    definitions: list[Definition]
-    ends: list[int]
-    """For each command: the position behind those neighbours that can run together with it, or 0. PUSHES and
-    POPS stand for two commands that can pass an element on."""
-    users: Sequence[Any] = ()
-    """Who runs each command (`Context.user`). Empty: users who may do everything."""
+    def __init__(
+        self,
+        commands: Sequence[Args],
+        databases: Sequence[int],
+        definitions: list[Definition],
+        users: list[User | None],
+    ) -> None:
+        self.databases: Final = databases
+        """One for each command. Empty: all run in database 0."""
+        self.definitions: Final = definitions
+        self.users: Final = users
+        """Whose ACL rules hold for each command; None if there are none to check. Empty: None for all."""
+        self._commands: Final = commands
+        self._rows: list[Args] = []
+        self._ends = [0] * len(definitions)  # For each command: the position behind its batch, or 0.
+        self._single_until = 0
+
+    def rows(self) -> list[Args]:
+        """Return the commands one by one. If they came by columns, the first call builds them."""
+        if not self._rows:
+            self._rows = list(self._commands)
+        return self._rows
 
     def columns(self, start: int, end: int) -> list[list[bytes]]:
-        """Return the first arguments of some commands, their second arguments, and so on."""
-        commands = self.commands
-        if isinstance(commands, Columns):
+        """Return the first arguments of a batch, its second arguments, and so on."""
+        commands = self._commands
+        if type(commands) is Columns:
             return [column[start:end] for column in commands.arguments]
         rows = commands[start:end]
         return [list(map(itemgetter(place), rows)) for place in range(1, len(rows[0]))]
 
-    def run_together(self, context: Context, start: int, end: int) -> list[Reply]:
-        """Run neighbours that call the same command; return the replies of those that have run."""
-        together = self.definitions[start].together
-        assert together is not None, "`ends` names such commands only"
-        return together(context, self.columns(start, end))
+    def form_batches(self) -> None:
+        """Find the batches. Without this call, all commands run one by one."""
+        definitions, databases, number = self.definitions, self.databases, len(self.definitions)
+        if self._is_uniform():
+            if definitions[0].batch is not None:
+                self._ends = [number] * number
+            return
+        rows, start = self.rows(), 0
+        for position in range(1, number + 1):
+            if (
+                position == number
+                or definitions[position] is not definitions[start]
+                or len(rows[position]) != len(rows[start])
+                or (databases and databases[position] != databases[start])
+            ):
+                if position - start >= UNIFORM_MIN and definitions[start].batch is not None:
+                    self._ends[start:position] = [position] * (position - start)
+                start = position
 
-    def pass_on(self, context: Context, keyspace: Keyspace, position: int) -> list[Reply]:
-        """Run a push and the pop behind it if nothing has to be stored in between
-        (`commands/list_handoff.py`)."""
-        context.use(self.databases[position] if self.databases else 0)
-        commands, definitions, following = self.commands, self.definitions, position + 1
-        return pass_on(
-            context,
-            keyspace,
-            definitions[position],
-            commands[position],
-            definitions[following],
-            commands[following],
-        )
+    def batch_end(self, position: int, end: int) -> int:
+        """Return the position behind the batch of a command, but at most `end`. 0: it is in none."""
+        return 0 if position < self._single_until else min(self._ends[position], end)
 
-    def run_alike(self, context: Context) -> list[Reply]:
-        """Run the commands of a transaction together if all are the same writing command, or else run none.
+    def dissolve_batch(self, end: int) -> None:
+        """Let the commands up to this position run one by one."""
+        self._single_until = end
 
-        They cannot be undone, so the caller knows that no limit will be reached.
-        """
-        databases, number = self.databases, len(self.databases)
-        if (
-            not isinstance(self.commands, Columns)
-            or self.definitions[0].together is None
-            or self.definitions[0].kind is not Kind.WRITE
-            or databases.count(databases[0]) != number
-        ):
-            return []
-        context.use(databases[0])
-        context.user = None
-        context.step = 0
-        try:
-            return self.run_together(context, 0, number)
-        finally:
-            context.step = 1
+    def is_uniform_write(self) -> bool:
+        """Tell whether all are calls of one write, in one database, without ACL rules to check."""
+        return self._is_uniform() and self.definitions[0].kind is Kind.WRITE and not self.users
+
+    def are_allowed(self, start: int, end: int) -> bool:
+        """Tell whether the ACL allows all calls of a batch."""
+        for position, user in enumerate(self.users[start:end], start):
+            if user is not None and user.denial(self.definitions[position], self.rows()[position]):
+                return False
+        return True
 
     def prefetch(self, databases: Sequence[Database]) -> None:
-        """Read the records of many commands from the store at once. Those that run together do this
-        themselves."""
-        commands = self.commands
-        if len(commands) < PREFETCH_MIN or 0 not in self.ends:
+        """Read the records of the commands that are in no batch. A batch function reads its own."""
+        commands = self._commands
+        if len(self._ends) < PREFETCH_MIN or 0 not in self._ends:
             return
-        if isinstance(commands, Columns) and self.definitions[0].keys is FIRST and not self.databases:
+        if type(commands) is Columns and self.definitions[0].keys is FIRST and not self.databases:
             databases[0].prefetch(commands.arguments[0])
             return
-        for database, keys in self.wanted().items():
+        for database, keys in self._keys_by_database().items():
             databases[database].prefetch(keys)
 
-    def wanted(self) -> dict[int, list[bytes]]:
-        """Return the keys of the commands that run one by one, by database."""
+    def _is_uniform(self) -> bool:
+        databases = self.databases
+        # isinstance() would accept a list: a compiled `Columns` shares the registry of `Sequence`.
+        return type(self._commands) is Columns and (
+            not databases or databases.count(databases[0]) == len(databases)
+        )
+
+    def _keys_by_database(self) -> dict[int, list[bytes]]:
         wanted: dict[int, list[bytes]] = {0: []}
         keys = wanted[0]
-        for position, args in enumerate(self.commands):
-            if self.ends[position]:
+        for position, args in enumerate(self.rows()):
+            if self._ends[position]:
                 continue
             if self.databases:
                 keys = wanted.setdefault(self.databases[position], [])
@@ -117,42 +131,8 @@ class Calls:
 
 
 def by_columns(commands: list[Args]) -> Sequence[Args]:
-    """Return commands by columns if many are alike, or else as they are."""
+    """Return commands by columns if they are uniform, or else as they are."""
     return columns_of(commands) or commands
-
-
-def ends_of(definitions: list[Definition], commands: Sequence[Args], databases: Sequence[int]) -> list[int]:
-    """Find neighbours that can run together: the same command, with as many words, in the same database.
-
-    Returns:
-        For each command the position behind these neighbours, or 0.
-    """
-    number = len(commands)
-    if isinstance(commands, Columns) and (not databases or databases.count(databases[0]) == number):
-        return [number if definitions[0].together is not None else 0] * number
-    ends = [0] * number
-    start = 0
-    for position in range(1, number + 1):
-        if (
-            position < number
-            and definitions[position] is definitions[start]
-            and len(commands[position]) == len(commands[start])
-            and (not databases or databases[position] == databases[start])
-        ):
-            continue
-        if definitions[start].together is not None and position - start >= UNIFORM_MIN:
-            ends[start:position] = [position] * (position - start)
-        elif (
-            position < number
-            and definitions[position].waits is not None
-            and (not databases or databases[position] == databases[position - 1])
-            and may_pass(
-                definitions[position - 1], commands[position - 1], definitions[position], commands[position]
-            )
-        ):
-            ends[position - 1 : position + 1] = [PUSHES, POPS]
-        start = position
-    return ends
 
 
 def with_first_subcommand(
@@ -166,25 +146,3 @@ def with_first_subcommand(
         return commands
     first, *others = commands.arguments
     return Columns(commands.name, [first[:1] * len(first), *others])
-
-
-def _unknown(_context: Context, args: Args) -> Reply:
-    raise unknown_command(args[0], args[1:])
-
-
-def _malformed(_context: Context, args: Args) -> Reply:
-    raise wrong_arity(args[0].decode("utf-8", "surrogateescape").lower())
-
-
-UNKNOWN: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_unknown)
-"""For a command that is not in the table."""
-
-MALFORMED: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_malformed)
-"""For a command with a wrong number of words."""
-
-
-def refusal_of(error: Exception) -> ReplyError:
-    """Return the reply for a command that raised an exception: the same text on every node."""
-    if isinstance(error, ReplyError):
-        return error.caught()
-    return ReplyError("ERR", f"internal error ({type(error).__name__}); nothing was changed")

@@ -1,45 +1,346 @@
-"""How much the commands of a log entry may do together, and the reads of a turn."""
+"""The limits on work and bytes, and `Budget`, which has all their counters.
 
-from typing import Final
+Commands run on the event loop, so heartbeats and other clients wait for them. There are three scopes:
+
+    scope                             at its limit
+    a log entry, or a turn of reads   it ends behind the present command. The others run later
+    a client's command                it fails, and all its changes are undone
+    a nested command                  it has no limit of its own, and charges the client's command
+
+A nested command is one that a transaction, a script, RAFT.IF or RAFT.ONCE calls. Work is counted in
+*elements*: one element is a key or a member, and takes about 2 us. `costs.py` converts everything else.
+
+What a write is charged decides its reply, and where its entry ends. So it is the same on every node, and a
+different charge or limit needs a new switch in `compat.py`. Reads run on one node, and never charge a write.
+
+Two counters lie in `keyspace/`, where the bytes pass: `RowBudget` and `Keyspace.written_bytes`. They are
+parts of `Budget`, which alone begins, ends and rewinds them.
+"""
+
+from typing import Final, TypeAlias
+
+from respraft.compat import NEW_CLUSTER
+from respraft.engine.costs import READ_COMMAND_BYTES, READ_ELEMENT_BYTES, UNITS_PER_ELEMENT
+from respraft.keyspace.budget import RowCharges
+from respraft.keyspace.keyspace import Keyspace
+from respraft.lua.interpreter import COMMAND_WORK_MAX, too_much_work
+from respraft.resp.errors import ReplyError, too_big
+from respraft.resp.replies import Reply, size_of
 
 WRITE_WORK_MAX: Final = 100_000
-"""Elements that one writing command may touch: about 0.2 s on the event loop of every node. Heartbeats wait
-for it."""
+"""Elements that one write or script may touch: about 0.2 s on the event loop of every node."""
 
 READ_WORK_MAX: Final = 250_000
-"""Elements that one reading command may touch: about 0.4 s on the event loop of one node."""
+"""Elements that one read may touch: about 0.4 s on the event loop of one node."""
+
+TRANSACTION_WORK_MAX: Final = 300_000
+"""Elements that all commands of a transaction may touch. Client libraries send whole pipelines as
+transactions, so 100,000 HSET must fit: 0.4 s on every node. The slowest transactions take 1.2 s."""
 
 COMMAND_BYTES_MAX: Final = 256 << 20
 """Bytes of values that one command may look at. MGET of a thousand large values is refused. The same limit
 holds for the rows that it keeps in memory, for those that it writes, and for its reply."""
 
-TRANSACTION_WORK_MAX: Final = 300_000
-"""Elements that all commands of a transaction may touch. Client libraries send whole pipelines as
-transactions, so 100,000 HSET must fit: 0.4 s on every node. The slowest transactions take 1.2 s."""
+SCRIPT_FREE_WORK: Final = WRITE_WORK_MAX // 2
+"""When the commands of a script have touched more elements, each further one also counts against the script's
+limit for instructions. Few scripts do so much of both."""
+
+ENTRY_WORK_MAX: Final = WRITE_WORK_MAX
+"""An entry ends when its commands have touched so many elements: about 0.2 s on every node."""
 
 ENTRY_BYTES_MAX: Final = 256 << 20
 """An entry ends when its commands have built so many bytes of records, or looked at so many. A SETRANGE of
 thirty bytes can build a value of 64 MiB, and an APPEND looks at one. Thousands of them in an entry would stop
 every node for minutes, and again at each restart."""
 
-ENTRY_WORK_MAX: Final = WRITE_WORK_MAX
-"""An entry ends when its commands have touched so many elements: about 0.2 s on every node."""
-
 ENTRY_READ_BYTES_MAX: Final = 64 << 20
-"""Bytes of records that the reads of one entry may look at: 0.2 s on one node. They cannot run later, because
-they must not see the writes behind them."""
+"""Bytes of records that the reads between the writes of an entry may look at: 0.2 s on one node. They cannot
+run later, because they must not see the writes behind them."""
 
 ENTRY_READ_WORK_MAX: Final = 20 * WRITE_WORK_MAX
 """What the scripts among these reads may compute, in elements: 4 s on one node at worst. A batch of 4,096
 scripts may spend 5,000 instructions on each."""
 
-READ_BYTES_MAX: Final = 4 << 20
-"""Bytes of records that the reads of one call look at; one more command still runs. Replies are copied twice
-on their way to a client: 10 ms."""
+TURN_BYTES_MAX: Final = 4 << 20
+"""A turn of reads ends when they have looked at so many bytes. Replies are copied twice on their way to a
+client: 10 ms."""
 
-READ_COMMAND_BYTES: Final = 512
-"""Each read counts for this many bytes more than it returns. So a call runs at most 8,000 reads: about 20
-ms."""
+HEAVY_WORK: Final = 1000
+HEAVY_BYTES: Final = 256 << 10
+"""SLOWLOG blames a command that uses more than one of these if its entry or turn is slow."""
 
-READ_ELEMENT_BYTES: Final = 256
-"""Each element that a read looks at counts for this many bytes. This bounds KEYS in each turn, too."""
+_UNLIMITED: Final = 1 << 60
+
+Charges: TypeAlias = tuple[int, int, int, int, RowCharges]
+"""What `Budget.mark` returns."""
+
+
+class Budget:
+    """What the commands on one keyspace may still do. Before the first command there is no limit."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self.compat = NEW_CLUSTER
+        self._keyspace: Final = keyspace
+        self._rows: Final = keyspace.budget
+
+        # The writes of an entry, the reads between them, and a turn. Each ends when a counter is negative.
+        self._entry_work = ENTRY_WORK_MAX
+        self._entry_bytes = ENTRY_BYTES_MAX
+        self._entry_read_bytes = self._entry_reply_bytes = self._entry_script_work = 0
+        self._turn_bytes = 0
+
+        # A client's command, with the commands nested in it.
+        self.work_max = self._work_left = self._bytes_left = _UNLIMITED
+        self.counts_rows = True
+        """Whether rows, replies and `spend_more_bytes` are charged. Reads always pay for them."""
+        self.is_nested = False
+        """Whether the client's command has called another one."""
+        self._is_write = False
+        self._more_work = 0  # Counts only for the entry or the turn.
+        self._reply_bytes = 0  # Of the last command that has ended.
+        self._nested_reply_bytes = 0
+
+        # Its scripts.
+        self._units_left = COMMAND_WORK_MAX
+        self._script_work = 0  # What they have computed, in elements.
+        self._paid_until = 0  # The running script pays for its commands when `_work_left` is below this.
+
+    # A log entry.
+
+    def begin_entry(self) -> None:
+        self._entry_work, self._entry_bytes = ENTRY_WORK_MAX, ENTRY_BYTES_MAX
+        self._keyspace.written_bytes = 0
+        self._entry_read_bytes, self._entry_reply_bytes = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX
+        self._entry_script_work = ENTRY_READ_WORK_MAX
+
+    def entry_allows_write(self) -> bool:
+        """Tell whether the next write of the entry runs. If not, the entry ends on every node."""
+        return self._entry_work >= 0 and self._entry_bytes >= 0
+
+    def entry_allows_read(self) -> bool:
+        """Tell whether the next read between the writes of the entry runs."""
+        return self._entry_read_bytes >= 0 and self._entry_reply_bytes >= 0 and self._entry_script_work >= 0
+
+    def entry_left(self) -> tuple[int, int]:
+        """Return the work and the bytes that the writes of the entry have left. All nodes agree on them."""
+        return self._entry_work, self._entry_bytes
+
+    def entry_load(self) -> float:
+        """Return the share of its limits that the entry has used."""
+        return 1 - min(self._entry_work / ENTRY_WORK_MAX, self._entry_bytes / ENTRY_BYTES_MAX)
+
+    # A turn of reads.
+
+    def begin_turn(self) -> None:
+        self._turn_bytes = TURN_BYTES_MAX
+
+    def turn_allows_read(self) -> bool:
+        return self._turn_bytes >= 0
+
+    def charge_batched_read(self, size: int) -> bool:
+        """Charge the turn for one read of a batch function. Return whether the next read runs."""
+        self._turn_bytes -= READ_COMMAND_BYTES + size
+        return self._turn_bytes >= 0
+
+    def end_turn(self) -> None:
+        """End the turn, also in the middle of a read."""
+        self._rows.end()
+        self._rows.unpin()
+
+    # A client's command.
+
+    def begin_write(self, *, is_transaction: bool) -> None:
+        is_large = is_transaction and self.compat.large_transactions
+        self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, is_write=True)
+        if self._rows.pinned_bytes:
+            self._keyspace.unpin()
+
+    def end_write(self, weight: int, *, has_batch: bool) -> bool:
+        """Charge the entry for a write. Return whether the write was heavy.
+
+        Args:
+            weight: `Definition.work_of` the command.
+            has_batch: The command has a batch function. That charges nothing, and each node forms its own
+                batches. So a single call is not charged for what the batch function would also do.
+        """
+        self._rows.end()
+        work = self.work_max - self._work_left + (weight if self.compat.charges_weights else 0)
+        size = COMMAND_BYTES_MAX - self._bytes_left
+        if self.counts_rows and not has_batch:
+            size += self._reply_bytes + self._rows.used
+        self._entry_work -= work + self._more_work + self._script_work
+        self._entry_bytes -= size
+        if not has_batch and self._keyspace.written_bytes > ENTRY_BYTES_MAX:
+            self._entry_bytes = -1
+        return work > HEAVY_WORK or size > HEAVY_BYTES
+
+    def begin_read(self, *, is_script: bool) -> None:
+        """Begin a read. A script has the limit that it has in the log, because it may run in either place."""
+        self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, is_write=False)
+
+    def end_read(self) -> bool:
+        """Charge the entry or the turn for a read. Return whether the read was heavy."""
+        rows = self._rows
+        rows.end()
+        looked_at = self.bytes_used + (self.work_used + self._more_work) * READ_ELEMENT_BYTES
+        built = max(self._reply_bytes, rows.used)
+        self._entry_read_bytes -= looked_at
+        self._entry_reply_bytes -= built
+        self._entry_script_work -= self._script_work
+        size = max(looked_at, built)
+        self._turn_bytes -= READ_COMMAND_BYTES + size + (self._script_work + rows.passed) * READ_ELEMENT_BYTES
+        return size > HEAVY_BYTES
+
+    def _begin(self, work_max: int, *, is_write: bool) -> None:
+        self.work_max = self._work_left = work_max
+        self._bytes_left = COMMAND_BYTES_MAX
+        self._units_left = COMMAND_WORK_MAX
+        self._more_work = self._script_work = self._reply_bytes = self._nested_reply_bytes = 0
+        self._is_write, self.is_nested = is_write, False
+        self.counts_rows = self.compat.charges_rows or not is_write
+        self._rows.begin(COMMAND_BYTES_MAX if self.counts_rows else 0)
+
+    @property
+    def work_used(self) -> int:
+        """Elements that the client's command has touched."""
+        return self.work_max - self._work_left
+
+    @property
+    def bytes_used(self) -> int:
+        """Bytes of values that the client's command has looked at."""
+        return COMMAND_BYTES_MAX - self._bytes_left
+
+    @property
+    def is_out_of_bytes(self) -> bool:
+        return self._bytes_left < 0
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the client's command has reached a limit."""
+        return self._work_left < 0 or self._bytes_left < 0
+
+    def exhaust(self, limit: int) -> ReplyError:
+        """Use up the bytes of the client's command, which has passed this limit. Return its error."""
+        self._bytes_left = -1
+        return too_big(limit)
+
+    def charge_reply(self, reply: Reply) -> None:
+        """Measure the reply of a command before it is encoded; raise ReplyError if it is too large."""
+        self._reply_bytes = size_of(reply) if self.counts_rows else 0
+        if self._reply_bytes > COMMAND_BYTES_MAX:
+            raise self.exhaust(COMMAND_BYTES_MAX)
+
+    def charge_error(self, error: ReplyError) -> None:
+        """Measure the error of a command that has failed. A script chooses its text."""
+        self._reply_bytes = size_of(error) if self.counts_rows else 0
+
+    # What command functions charge. They do so before the work, and never for what a cache has or lacks.
+
+    def spend(self, elements: int) -> None:
+        """Charge work; raise ReplyError past the limit."""
+        self._work_left -= elements
+        if self._work_left < 0:
+            text = f"command needs too much work, more than {self.work_max} keys or elements"
+            raise ReplyError("ERR", text)
+
+    def spend_more(self, elements: int) -> None:
+        """Charge a weight of `costs.py`. It can make a nested command fail, but never a single one."""
+        if not self.compat.charges_weights:
+            return
+        if self.is_nested:
+            self.spend(elements)
+        else:
+            self._more_work += elements
+
+    def overdraw(self, elements: int) -> None:
+        """Charge work that is done already. Past the limit, the next charge fails."""
+        self._work_left -= elements
+
+    def spend_bytes(self, size: int) -> None:
+        """Charge bytes of values that the command looks at or builds; raise ReplyError past the limit."""
+        self._bytes_left -= size
+        if self._bytes_left < 0:
+            raise too_big(COMMAND_BYTES_MAX)
+
+    def spend_more_bytes(self, size: int) -> None:
+        """Do what `spend_bytes` does if `counts_rows`."""
+        if self.counts_rows:
+            self.spend_bytes(size)
+
+    def hold(self, size: int) -> None:
+        """Charge bytes that stay in memory until the command ends (`RowBudget.hold`)."""
+        self._rows.hold(size)
+
+    def touch(self, size: int) -> None:
+        """Charge bytes that are copied or searched (`RowBudget.touch`)."""
+        self._rows.touch(size)
+
+    @property
+    def held(self) -> int:
+        """Bytes that the command keeps in memory."""
+        return self._rows.held
+
+    def set_held(self, size: int) -> None:
+        """Note that the command keeps these bytes and no others. They have been charged."""
+        self._rows.held = size
+
+    # Nested commands.
+
+    def begin_nested(self, weight: int) -> None:
+        """Begin a nested command with its `Definition.work_of`; raise ReplyError past a limit."""
+        # Twice the limit, because the earlier commands of the entry count, too.
+        if self._is_write and self._keyspace.written_bytes > 2 * ENTRY_BYTES_MAX:
+            raise self.exhaust(ENTRY_BYTES_MAX)
+        self.is_nested = True
+        self._rows.held = 0  # The earlier nested commands have freed theirs.
+        if weight and self.compat.charges_weights:
+            self.spend(weight)
+
+    def keep_reply(self) -> None:
+        """Add the last reply to those that a transaction keeps; raise ReplyError if they are too large."""
+        self._nested_reply_bytes += self._reply_bytes
+        if self._nested_reply_bytes > COMMAND_BYTES_MAX:
+            raise self.exhaust(COMMAND_BYTES_MAX)
+
+    def fits_entry(self, size: int) -> bool:
+        """Tell whether a transaction of this encoded size reaches no limit by writing its own arguments."""
+        coming = size if self.compat.charges_rows else 0
+        return self._keyspace.written_bytes + coming <= ENTRY_BYTES_MAX
+
+    # Scripts. Lua counts their instructions, in units.
+
+    def begin_script(self) -> int:
+        """Begin a script, and return the units that the scripts of the client's command have left.
+
+        Raises:
+            ReplyError: They have none. The client's command fails.
+        """
+        if self._units_left < 0:
+            self._work_left = -1
+            raise too_much_work()
+        shares = self.compat.scripts_share_work
+        self._paid_until = self._work_left - SCRIPT_FREE_WORK if shares else -_UNLIMITED
+        return self._units_left
+
+    def take_script_debt(self) -> int:
+        """Return the units that the script must pay for the work of its commands since the last call."""
+        unpaid = self._paid_until - self._work_left
+        if unpaid <= 0:
+            return 0
+        self._paid_until = self._work_left
+        return unpaid * UNITS_PER_ELEMENT
+
+    def end_script(self, units_left: int, *, charges_entry: bool = True) -> None:
+        if charges_entry:
+            self._script_work += (self._units_left - units_left) // UNITS_PER_ELEMENT
+        self._units_left = units_left
+
+    def mark(self) -> Charges:
+        """Return the charges of the client's command so far."""
+        written = self._keyspace.written_bytes
+        return self._work_left, self._bytes_left, self._paid_until, written, self._rows.mark()
+
+    def rewind(self, mark: Charges) -> None:
+        """Take back the charges since a mark, because a script runs again on this node."""
+        self._work_left, self._bytes_left, self._paid_until, self._keyspace.written_bytes, rows = mark
+        self._rows.rewind(rows)

@@ -25,10 +25,6 @@ from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError
 from respraft.watchdog.activity import Activity
 
-HEAVY_ELEMENTS: Final = 1000
-HEAVY_BYTES: Final = 256 << 10
-"""A command that looks at more than this may be the reason for a slow call."""
-
 BUCKETS: Final = 32
 """Of a histogram. Bucket n has the calls that took less than 2 ** n microseconds."""
 

@@ -1,21 +1,21 @@
-"""What a command function sees: the keyspace and the time.
+"""What a command function sees: the keys, the time, and its budget.
 
 A command function is `fn(context, args) -> reply`. args[0] is its name. It is synchronous and deterministic.
 To refuse a command it raises ReplyError, and everything that it wrote is undone. All commands use one
 Context, one after the other, so a function must not keep it. It must not write while it iterates.
 
 * `now_ms` is the log's time for writes, and the read's own time for reads. A key has expired exactly when its
-  deadline is at or before `now_ms`. No method here shows an expired key.
+  expire time is at or before `now_ms`. No method here shows an expired key.
 * A write is in memory only. Reads see the writes before them in the same log entry.
 * Keys are in the order of their places (`keyspace/record.py`), which is the same on every node.
 """
 
 import random
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from collections.abc import Iterator, Sequence
+from typing import Final, TypeVar
 
 from respraft.compat import NEW_CLUSTER
-from respraft.engine.budget import COMMAND_BYTES_MAX
+from respraft.engine.budget import Budget
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, HASH_EVENT, NEW_EVENT, Effects
 from respraft.engine.key_stats import LargeCollections, Lookups
@@ -45,7 +45,8 @@ from respraft.keyspace.record import (
     type_of,
     value_start,
 )
-from respraft.resp.errors import ReplyError, no_such_key, string_too_long, too_big, wrong_type
+from respraft.keyspace.rows import undo
+from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 
 class ExpiryAhead(Exception):
@@ -56,37 +57,6 @@ _Value = TypeVar("_Value", bound=Value)
 
 
 class Context:
-    __slots__ = (
-        "_keyspace",
-        "_own_draws",
-        "budget",
-        "bytes_left",
-        "call",
-        "call_any",
-        "compat",
-        "data",
-        "database",
-        "draws",
-        "effects",
-        "entry_bytes_left",
-        "entry_work_left",
-        "executed",
-        "inside",
-        "large",
-        "log_time_ms",
-        "long_reads",
-        "lookups",
-        "now_ms",
-        "receivers",
-        "request",
-        "revision",
-        "scripting",
-        "step",
-        "user",
-        "work_left",
-        "work_max",
-    )
-
     def __init__(
         self,
         keyspace: Keyspace,
@@ -94,84 +64,92 @@ class Context:
         large: LargeCollections | None = None,
         lookups: Lookups | None = None,
     ) -> None:
+        """Begin as a read in database 0, without limits."""
+        self.keyspace: Final = keyspace
+        """For the tables of users, scripts and the like. Keys go through the methods here."""
+        self.budget: Final = Budget(keyspace)
+        self.compat = NEW_CLUSTER
         self.now_ms = 0
         """The time for this command, Unix ms."""
+        self.log_time_ms = 0
         self.database = 0
-        """Number of the database that the command was sent to, 0 to 15."""
-        self.call: Callable[[list[bytes]], Any]
-        """Runs another command as a part of this one. Returns its reply, or the refusal."""
-        self.receivers: Callable[[int, bytes], int]
-        """See `publish`."""
-        self.call_any: Callable[[list[bytes]], Any]
-        """The same for RAFT.IF and RAFT.ONCE: the command may itself call others."""
-        self.executed = keyspace.executed
-        self.budget = keyspace.budget
-        """Rows charge it by themselves. A command calls it before it multiplies elements."""
-        self.scripting: Any
-        """What scripts need (`scripting.py`)."""
-        self.user: Any = None
-        """Who runs the command (`access_rules.User`). None: somebody who may do everything."""
+        """Number of the selected database, 0 to 15."""
         self.data: Database = keyspace.databases[0]
         """This database. The methods here work on it."""
+        self.is_write = False
+        """The command is a write of a log entry, or nested in one. So it runs on every node."""
         self.revision = 0
-        """(Log index << 20) | position of the command in its entry; 0 in reads."""
-        self.step = 1
-        """How much larger the revision of the next command is. 0 in a transaction, whose writes have one
-        revision."""
+        """Of a write: (log index << 20) | its position in the entry."""
+        self.revision_step = 1
+        """In a batch: how much larger the revision of the next call is. 0 in a transaction."""
+        self.in_script = False
+        self.may_pause = False
+        """The reads of a turn are running, which can continue in a later turn (`sliced_reads.py`)."""
+        self.effects: Final = Effects()
+        self.lookups: Final = lookups or Lookups()
+        self._large: Final = large or LargeCollections()
+        self._own_draws: Final = own_draws
+        self._draws = own_draws  # Of the write with the revision `_draws_revision`.
+        self._draws_revision = 0
 
-        # For the code that runs commands.
-        self.log_time_ms = 0
-        self.compat = NEW_CLUSTER
-        self.inside = False  # Whether the command is a part of another one.
-        self.work_left, self.work_max, self.bytes_left = 0, 0, COMMAND_BYTES_MAX
-        # Work and bytes left for this log entry, including its scripts. Below 0, the entry ends early.
-        self.entry_work_left = self.entry_bytes_left = 0
-        self.effects = Effects()
-        self.large = large or LargeCollections()
-        self.lookups = lookups or Lookups()
-        self.request: list[bytes] = []
-        """The original arguments of the running read. `id(request)` identifies the read across turns."""
-        self.long_reads: dict[int, Any] | None = None
-        """What long reads have so far (`sliced_reads.py`). None: no read may need more turns."""
-        self._keyspace, self._own_draws = keyspace, own_draws
-        self.draws = 0, own_draws
-        """The last revision that has used `random`, and what it draws from."""
+    # For the executor.
 
     def use(self, database: int) -> None:
-        """Select the database of the next command. Command functions do not call this."""
+        """Select a database."""
         self.database = database
-        self.data = self._keyspace.databases[database]
+        self.data = self.keyspace.databases[database]
 
-    def begin(self, work_max: int) -> None:
-        """Begin a command that may touch so many elements."""
-        self.work_left = self.work_max = work_max
-        self.bytes_left, self.inside = COMMAND_BYTES_MAX, False
+    def allow_writes(self, *, allowed: bool) -> None:
+        """Begin or end the writes of a log entry."""
+        self.is_write = allowed
+        self.keyspace.allow_writes(allowed=allowed)
+
+    def undo(self, mark: int) -> None:
+        """Undo the changes since the journal had this length."""
+        undo(self.keyspace.journal, mark)
+        self.use(self.database)  # SWAPDB may be among them.
 
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds, and no others."""
         self.effects.wanted = kinds
-        for data in self._keyspace.databases:
+        for data in self.keyspace.databases:
             data.on_put = self._notify_change if kinds & (EXPIRED_EVENT | NEW_EVENT) else None
 
+    # For all commands.
+
+    def spend(self, elements: int) -> None:
+        """Charge work before doing it; raise ReplyError past the limit. `budget` has the rarer charges."""
+        self.budget.spend(elements)
+
     def next_revisions(self, count: int) -> Sequence[int]:
-        """Return the revisions of commands that run together. The first one is `revision`."""
+        """Return the revisions of the calls of a batch. The first one is `revision`."""
         revision = self.revision
-        return range(revision, revision + count) if self.step else [revision] * count
+        return range(revision, revision + count) if self.revision_step else [revision] * count
 
     @property
     def random(self) -> random.Random:
         """Return randomness that is the same on every node in writes, and the node's own in reads."""
-        if not self.revision:
+        if not self.is_write:
             return self._own_draws
-        if self.draws[0] != self.revision:
-            self.draws = self.revision, random.Random(self.revision)
-        return self.draws[1]
+        if self._draws_revision != self.revision:
+            self._draws, self._draws_revision = random.Random(self.revision), self.revision
+        return self._draws
+
+    def mark_random(self) -> tuple[object, ...] | None:
+        """Return the state of a write's `random`. None: it has drawn nothing."""
+        return self._draws.getstate() if self.is_write and self._draws_revision == self.revision else None
+
+    def rewind_random(self, mark: tuple[object, ...] | None) -> None:
+        if mark is None:
+            self._draws_revision = 0
+        else:
+            self._draws.setstate(mark)
 
     def notify(self, kind: int, event: str, key: bytes, *, database: int | None = None) -> None:
         """Report what the command has done to a key. It costs almost nothing if nobody wants to know.
 
-        Call this behind the change, for every key that was changed, in the order in which Redis publishes its
-        key events: clients that watch, cache or wait for a key rely on it as well.
+        Call this after the change, for every key that was changed, in the order in which Redis publishes its
+        keyspace notifications: clients that watch, cache or wait for a key rely on it as well.
 
         Args:
             kind: HASH_EVENT or another constant of `effects.py`.
@@ -179,10 +157,10 @@ class Context:
             key: The key.
             database: Of the key; None: the database that the command was sent to.
         """
-        if kind & self.effects.wanted and self.revision:
+        if kind & self.effects.wanted and self.is_write:
             database = self.database if database is None else database
             self.effects.add(KeyEffect(kind, event, key, database, self.revision))
-            self._keyspace.journal.append(self.effects)
+            self.keyspace.journal.append(self.effects)
 
     def publish(self, kind: int, channel: bytes, text: bytes) -> int:
         """Send a message to subscribers.
@@ -196,39 +174,10 @@ class Context:
             How many subscribers get it, as far as this node knows. Never store this: other nodes may know
             another number.
         """
-        if kind & self.effects.wanted and self.revision:
+        if kind & self.effects.wanted and self.is_write:
             self.effects.add(Message(kind, channel, text, self.revision))
-            self._keyspace.journal.append(self.effects)
-        return self.receivers(kind, channel)
-
-    def spend(self, elements: int) -> None:
-        """Count work against this command's limit; raise ReplyError past it.
-
-        Commands whose work grows with their arguments or with the data call this before they do the work.
-        """
-        self.work_left -= elements
-        if self.work_left < 0:
-            text = f"command needs too much work, more than {self.work_max} keys or elements"
-            raise ReplyError("ERR", text)
-
-    def spend_bytes(self, size: int) -> None:
-        """Count bytes that the command looks at or builds; raise ReplyError past the limit.
-
-        All nodes count the same: never count what a cache has or lacks.
-        """
-        self.bytes_left -= size
-        if self.bytes_left < 0:
-            raise too_big(COMMAND_BYTES_MAX)
-
-    def spend_more_bytes(self, size: int) -> None:
-        """Do what `spend_bytes` does, for bytes that earlier feature levels do not count."""
-        if self.charges_bytes:
-            self.spend_bytes(size)
-
-    @property
-    def charges_bytes(self) -> bool:
-        """Whether the charges of `Compat.charges_rows` apply to this command."""
-        return self.compat.charges_rows or not self.revision
+            self.keyspace.journal.append(self.effects)
+        return self.effects.receivers(kind, channel)
 
     # Strings.
 
@@ -238,14 +187,14 @@ class Context:
         if stored is None:
             self.lookups.missing += 1
             return None
-        if stored[0] == STRING:  # Neither a deadline nor a reference.
+        if stored[0] == STRING:  # Neither a TTL nor a reference.
             self.lookups.found += 1
-            self.spend_bytes(len(stored))
+            self.budget.spend_bytes(len(stored))
             return stored[VALUE_AT:]
         record = self.find_string(key)
         if record is None:
             return None
-        self.spend_bytes(strings.length_of(record))
+        self.budget.spend_bytes(strings.length_of(record))
         return strings.read(self.data, record)
 
     def find_string(self, key: bytes) -> Record | None:
@@ -265,7 +214,7 @@ class Context:
         record = self.find_string(key)
         if record is None or start >= end:
             return b""
-        self.spend_bytes(min(end, strings.length_of(record)) - start)
+        self.budget.spend_bytes(min(end, strings.length_of(record)) - start)
         return strings.read(self.data, record, start, end)
 
     def string_parts(self, key: bytes, start: int, end: int) -> Iterator[tuple[int, bytes]]:
@@ -276,13 +225,13 @@ class Context:
         record = self.find_string(key)
         if record is not None:
             for offset, part in strings.parts(self.data, record, start, end):
-                self.spend_bytes(len(part))
+                self.budget.spend_bytes(len(part))
                 yield offset, part
 
     def set_string(self, key: bytes, value: bytes, *, expire_at: int = NO_EXPIRE_TIME) -> None:
-        """Create a string, or overwrite a key of any type and its deadline.
+        """Create a string, or overwrite a key of any type and its TTL.
 
-        A deadline at or before now deletes the key instead.
+        An expire time at or before now deletes the key instead.
         """
         data = self.data
         old = data.get(key)
@@ -298,7 +247,7 @@ class Context:
             data.put(key, plain_header(STRING, self.revision) + value, old)
 
     def write_string(self, key: bytes, offset: int | None, part: bytes, length_max: int) -> int:
-        """Overwrite a part of a string, and return the string's length. Its deadline stays.
+        """Overwrite a part of a string, and return the string's length. Its TTL stays.
 
         Args:
             key: A missing key is an empty string.
@@ -317,13 +266,13 @@ class Context:
         if record is None:
             record = Record(STRING, NO_EXPIRE_TIME, 0, b"", b"")
         if record.reference[:1] not in (b"", ELEMENTS):
-            self.spend_bytes(length)  # It is cut into pieces.
+            self.budget.spend_bytes(length)  # It is cut into pieces.
         reference, value = strings.write(self.data, record, start, part)
         self._store(key, STRING, record.expire_at, value, reference)
         return max(length, start + len(part))
 
     def replace_string(self, key: bytes, value: bytes) -> None:
-        """Give a string another value. Its deadline stays."""
+        """Give a string another value. Its TTL stays."""
         record = self.find(key)
         self.set_string(key, value, expire_at=NO_EXPIRE_TIME if record is None else record.expire_at)
 
@@ -335,7 +284,7 @@ class Context:
         if stored is None:
             self.lookups.missing += 1
             return kind(self.data, 0, b"")
-        self.spend_bytes(len(stored))
+        self.budget.spend_bytes(len(stored))
         if not self.is_live(stored):
             self.lookups.missing += 1
             collection = kind(self.data, 0, b"")
@@ -347,8 +296,8 @@ class Context:
             self.lookups.found += 1
             number = int.from_bytes(reference_of(stored)[1:], "big") if stored[0] & HAS_REFERENCE else 0
             collection = kind(self.data, number, stored[value_start(stored) :])
-            if number and number not in self.large.seen:
-                self.large.look(self.database, key, collection)
+            if number and number not in self._large.seen:
+                self._large.look(self.database, key, collection)
             if isinstance(collection, Hash) and collection.first_expiry <= self.now_ms:
                 if self.log_time_ms < self.now_ms:
                     raise ExpiryAhead
@@ -359,7 +308,7 @@ class Context:
     def save(self, key: bytes, collection: Value, kind: int = 0, event: str = "") -> None:
         """Store a collection that has changed, and report what has happened to it (`notify`).
 
-        `open` has returned the collection, and nothing else has changed the key since. The key's deadline
+        `open` has returned the collection, and nothing else has changed the key since. The key's TTL
         stays. An empty collection deletes the key. Without `kind`, the caller reports.
         """
         if isinstance(collection, Hash) and collection.lost_fields:
@@ -381,12 +330,12 @@ class Context:
 
     def swap(self, first: int, second: int) -> None:
         """Exchange two databases."""
-        self._keyspace.swap(first, second, self.revision if self.compat.exact_revisions else 0)
+        self.keyspace.swap(first, second, self.revision if self.compat.exact_revisions else 0)
         self.use(self.database)
 
     def swap_revision(self) -> int:
         """Return the revision of the last SWAPDB of this database, or 0."""
-        return self._keyspace.swap_revisions[self.database]
+        return self.keyspace.swap_revisions[self.database]
 
     # Keys of any type.
 
@@ -401,11 +350,10 @@ class Context:
 
     def exists_in(self, database: int, key: bytes) -> bool:
         """Tell whether there is a key in another database."""
-        return self._live(self._keyspace.databases[database], key) is not None
+        return self._live(self.keyspace.databases[database], key) is not None
 
     def set_expiry(self, key: bytes, expire_at: int) -> None:
-        """Give a key a deadline; NO_EXPIRE_TIME takes it away. A deadline at or before now deletes the
-        key."""
+        """Set or remove (NO_EXPIRE_TIME) an expire time. A time at or before now deletes the key."""
         record = self._found(key)
         if expire_at and expire_at <= self.now_ms:
             self.data.put(key, None, self.data.get(key))
@@ -421,22 +369,22 @@ class Context:
         return True
 
     def rename(self, source: bytes, target: bytes) -> None:
-        """Give a key another name, which may be taken. Its deadline stays."""
+        """Give a key another name, which may be taken. Its TTL stays."""
         record = self._found(source)
         if source != target:
             self.data.put(source, None, self.data.get(source), moves=True)
             self._store(target, record.type, record.expire_at, record.value, record.reference)
 
     def copy(self, source: bytes, target: bytes, *, target_database: int | None = None) -> None:
-        """Copy a key and its deadline to another key, which may be taken."""
+        """Copy a key and its TTL to another key, which may be taken."""
         record = self._found(source)
-        data = self.data if target_database is None else self._keyspace.databases[target_database]
+        data = self.data if target_database is None else self.keyspace.databases[target_database]
         reference = record.reference
         if reference[:1] == ELEMENTS:
             reference = self._copy_rows(reference, data)
         elif reference:
             value = strings.read(self.data, record)
-            self.spend_bytes(len(value))
+            self.budget.spend_bytes(len(value))
             reference = data.create_value(value)
         copied = encode_record(record.type, record.expire_at, self.revision, record.value, reference)
         data.put(target, copied, data.get(target))
@@ -451,7 +399,7 @@ class Context:
 
     def clear(self, database: int | None = None) -> None:
         """Delete all keys of a database, or of all databases: one small write for each."""
-        databases = self._keyspace.databases
+        databases = self.keyspace.databases
         for data in databases if database is None else (databases[database],):
             if data.count:
                 data.clear()
@@ -471,7 +419,7 @@ class Context:
         ):
             for key, value in rows.items():
                 self.spend(1)
-                self.spend_bytes(len(key) + len(value))
+                self.budget.spend_bytes(len(key) + len(value))
                 copies.put(key, value, new=True)
         return refer(ELEMENTS, copy)
 
@@ -480,7 +428,7 @@ class Context:
         stored = data.get(key)
         if stored is not None:
             # The whole record counts, however little of it the command uses.
-            self.spend_bytes(len(stored))
+            self.budget.spend_bytes(len(stored))
             if self.is_live(stored):
                 self.lookups.found += 1
                 return stored
@@ -502,9 +450,9 @@ class Context:
         """Report that a key had expired before the present command changed it, or that the key is new."""
         overdue = old is not None and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
         if overdue:
-            self.notify(EXPIRED_EVENT, "expired", key, database=self._keyspace.databases.index(data))
+            self.notify(EXPIRED_EVENT, "expired", key, database=self.keyspace.databases.index(data))
         if record is not None and (old is None or overdue):
-            self.notify(NEW_EVENT, "new", key, database=self._keyspace.databases.index(data))
+            self.notify(NEW_EVENT, "new", key, database=self.keyspace.databases.index(data))
 
     def _found(self, key: bytes) -> Record:
         record = self.find(key)

@@ -1,5 +1,8 @@
-"""The work that some operations count for (`Context.spend`), in elements. They take longer than their number
-of elements says.
+"""All weights and exchange rates of the budget (`budget.py`).
+
+Work is counted in elements. A weight says for how many elements an operation counts. `work=` in a command's
+definition is the weight of one call. The weights are part of the replicated behaviour: a change needs a
+switch in `compat.py`.
 
 A script or a transaction can repeat an operation until its limit for work. `python -m tests.overload.costly`
 measures how long that takes.
@@ -7,10 +10,31 @@ measures how long that takes.
 
 from typing import Final
 
-from respraft.engine.context import Context
-from respraft.engine.sampling import work_of_draws
-from respraft.keyspace.collection import Value
-from respraft.keyspace.streams import Stream
+# Exchange rates.
+
+UNITS_PER_ELEMENT: Final = 10
+"""Units of a script (`lua/interpreter.py`) that take as long as one element."""
+
+NAME_BYTES_PER_UNIT: Final = 64
+"""Bytes of a command's name for which a script pays one unit. The sandbox charges only long arguments."""
+
+ARGUMENTS_PER_ELEMENT: Final = 3
+"""Arguments in a transaction that take as long as one element. Commands with options take longer."""
+
+READ_COMMAND_BYTES: Final = 512
+"""Each read counts for this many bytes more than it returns. So a turn has at most 8,000 reads: about 20
+ms."""
+
+READ_ELEMENT_BYTES: Final = 256
+"""Each element that a read looks at counts for this many bytes. This bounds KEYS in each turn, too."""
+
+PATTERN_BYTES_PER_ELEMENT: Final = 2
+"""Bytes of a glob pattern that are compiled in the time of one element."""
+
+STEPS_PER_ELEMENT: Final = 2048
+"""Steps of a glob search that take as long as one element."""
+
+# Weights of operations.
 
 FLOAT_ELEMENTS: Final = 20
 """The work of adding to a number with a fraction, with 64 bits of mantissa."""
@@ -44,9 +68,12 @@ PACKED_PER_ELEMENT: Final = 5
 RANK_ELEMENTS: Final = 14
 """The work of finding a rank, or the member with a rank, in a large sorted set."""
 
+DRAW_ELEMENTS: Final = 10
+"""The work of one draw from a large collection. A draw reads a part of the rows."""
+
 FIRST_DRAW_ELEMENTS: Final = 6
 NEXT_DRAW_ELEMENTS: Final = 4
-"""The work of drawing from a large collection, besides `work_of_draws`."""
+"""The work of drawing from a large collection, besides `DRAW_ELEMENTS`."""
 
 POPPED_ELEMENTS: Final = 4
 """The work of removing a member of a large set or sorted set, besides one element."""
@@ -69,54 +96,6 @@ PENDING_ELEMENTS: Final = 11
 SPARSE_BYTES_PER_ELEMENT: Final = 10
 """Bytes of a small HyperLogLog that are read and written in the time of one element."""
 
-
-def spend_more(ctx: Context, elements: int) -> None:
-    """Count work that depends on `Compat.charges_weights`.
-
-    A single command may always do this work. Then the log entry, or the turn of a read, ends early.
-    """
-    if not ctx.compat.charges_weights:
-        return
-    if ctx.inside:
-        ctx.spend(elements)
-    elif ctx.revision:
-        ctx.entry_work_left -= elements
-    else:
-        ctx.work_max += elements
-
-
-def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
-    """Count the work for reading some elements of a collection, one behind the other."""
-    is_packed = not found.collection and ctx.compat.charges_weights
-    ctx.spend(number // PACKED_PER_ELEMENT if is_packed else number)
-
-
-def spend_on_ranks(ctx: Context, found: Value, number: int) -> None:
-    """Count the work for finding some ranks in a sorted set."""
-    if found.collection:
-        spend_more(ctx, number * RANK_ELEMENTS)
-
-
-def spend_on_nodes(ctx: Context, stream: Stream, number: int) -> None:
-    """Count the work for finding some nodes of a stream."""
-    if stream.nodes > 1:
-        spend_more(ctx, number * NODE_ELEMENTS)
-
-
-def spend_on_pops(ctx: Context, changed: Value, count: int) -> None:
-    """Count the work for removing members, besides one element for each."""
-    if changed.collection:
-        spend_more(ctx, count * POPPED_ELEMENTS)
-
-
-def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
-    """Count the work for drawing `count` of `size` elements."""
-    has_rows = bool(found.collection)
-    ctx.spend(work_of_draws(count, size, has_rows=has_rows))
-    if has_rows:
-        spend_more(ctx, FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size))
-
-
-def spend_on_code(ctx: Context, code: bytes) -> None:
-    """Count the work for compiling a script or a library."""
-    ctx.spend(min(len(code) // CODE_BYTES_PER_ELEMENT, CODE_ELEMENTS_MAX))
+INFO_GROUP_ELEMENTS: Final = 12
+INFO_PENDING_ELEMENTS: Final = 2
+"""The work of XINFO STREAM FULL for a group, and for a pending entry, besides one element for each."""

@@ -77,6 +77,9 @@ CALLS: Final = 1 << 19
 INTERNAL: Final = 1 << 20
 """Only the server itself puts the command into a batch, after it has checked the user's access."""
 
+UNMETERED: Final = 1 << 21
+"""SELECT and TIME in a script: they are not charged, counted or shown by MONITOR."""
+
 FLAG_NAMES: Final = {
     WRITE: "write",
     READONLY: "readonly",
@@ -168,7 +171,7 @@ class Definition:
     kind: Kind
     function: Callable[..., Any] | None = None
     """None if the command exists only through its subcommands."""
-    together: BatchFunction | None = None
+    batch: BatchFunction | None = None
     waits: Waits | None = None
     pushes: Pushes | None = None
     flags: int = 0
@@ -239,7 +242,7 @@ def command(
     level: int = 1,
     work: int = 0,
     work_each: int = 0,
-    together: BatchFunction | None = None,
+    batch: BatchFunction | None = None,
     waits: Waits | None = None,
     pushes: Pushes | None = None,
     counts_words: bool = False,
@@ -261,10 +264,10 @@ def command(
         kind: Where the command runs. By default the flags WRITE and READONLY decide. A command with neither
             flag is local.
         level: Feature level of the cluster from which the command may be used.
-        work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it can run
-            `together`. `python -m tests.overload.costly` measures whether it is enough.
+        work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it has a
+            batch function. `python -m tests.overload.costly` measures whether it is enough.
         work_each: What each word beyond the least number adds to it.
-        together: Runs many calls of the command at once: see `BatchFunction`.
+        batch: Runs many calls of the command at once: see `BatchFunction`.
         waits: For commands that wait for a key.
         pushes: For commands that add elements for which blocked clients wait.
         counts_words: The function refuses a wrong number of words.
@@ -281,7 +284,7 @@ def command(
             arity=arity,
             kind=kind,
             function=function,
-            together=together,
+            batch=batch,
             waits=waits,
             pushes=pushes,
             flags=flags | MOVABLE_KEYS if more_keys else flags,

@@ -41,7 +41,7 @@ def adds_data(definition: Definition) -> bool:
 
 
 def _refuse(ctx: Context, _args: Args) -> Reply:
-    node = full_node(ctx.scripting.shortages, ctx.log_time_ms) or b"?"
+    node = full_node(ctx.keyspace.shortages, ctx.log_time_ms) or b"?"
     raise ReplyError(
         "OOM",
         f"command not allowed: the disk of node {node.decode()} is nearly full. Delete data, or give it more "

@@ -5,6 +5,7 @@ the same effects in the order of the log. Its server layer makes key events of t
 wait for a key. Effects never influence the state, so a node collects only the effects that it needs.
 """
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.engine.effect_types import Effect, KeyEffect
@@ -23,11 +24,7 @@ EXPIRED_EVENT: Final = 1 << 7
 DATABASE_CHANGED: Final = 1 << 8
 """All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no key event for that."""
 
-PASSED_ON: Final = 1 << 14
-"""A flag, not a kind of effect. With it, a listener gets the effects of a push and the next pop even if the
-element has never been in the list (`commands/list_handoff.py`)."""
-
-ALL_EFFECTS: Final = (1 << 9) - 1 | PASSED_ON
+ALL_EFFECTS: Final = (1 << 9) - 1
 """All that can happen to keys."""
 
 MESSAGE: Final = 1 << 9
@@ -45,6 +42,9 @@ USERS_CHANGED: Final = 1 << 12
 NEW_EVENT: Final = 1 << 13
 """A key was created. Another effect follows that says how."""
 
+KEY_READS: Final = 1 << 14
+"""No effect, but wanted like one: the outcome of a script says whether it has read keys (`KeysRead`)."""
+
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""
 
@@ -52,11 +52,13 @@ PLACE_BITS: Final = 20
 class Effects:
     """The effects of the present run. It is also the journal's step that takes back the last effect."""
 
-    __slots__ = ("_collected", "wanted")
+    __slots__ = ("_collected", "receivers", "wanted")
 
     def __init__(self) -> None:
         self.wanted = 0
         """The kinds of effects that are collected, as a sum of the constants above."""
+        self.receivers: Callable[[int, bytes], int] = no_receivers
+        """Takes the kind and the channel of a message. Returns how many subscribers get it."""
         self._collected: list[Effect] = []
 
     def add(self, effect: Effect) -> None:

@@ -19,16 +19,11 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from respraft.engine.costs import PATTERN_BYTES_PER_ELEMENT, STEPS_PER_ELEMENT
 from respraft.resp.errors import ReplyError
 
 PATTERN_BYTES_MAX: Final = 16 * 1024
 """Length of a pattern. To compile the longest one takes 20 ms."""
-
-PATTERN_BYTES_PER_ELEMENT: Final = 2
-"""Bytes of a pattern that are compiled in the time of one element."""
-
-STEPS_PER_ELEMENT: Final = 2048
-"""Steps of the search that take as long as one element."""
 
 STEPS_MAX: Final = 1 << 29
 """Steps of one command: 0.7 s at worst, in which the node does nothing else. Usual patterns need a small

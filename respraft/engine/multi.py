@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import Args
 
 NAME: Final = b"EXEC"
@@ -16,9 +17,6 @@ NAME: Final = b"EXEC"
 
 COMMANDS_MAX: Final = 100_000
 """Commands of one transaction: they take 0.2 s on every node."""
-
-WORDS_PER_ELEMENT: Final = 3
-"""Words of commands that take as long as one element. Commands with options take longer."""
 
 
 class Watched(NamedTuple):
@@ -53,7 +51,7 @@ def encode_transaction(
 
 def work_of(commands: Sequence[Args]) -> int:
     """Return how many elements the commands count for, besides those that they touch."""
-    return max(len(commands), sum(map(len, commands)) // WORDS_PER_ELEMENT)
+    return max(len(commands), sum(map(len, commands)) // ARGUMENTS_PER_ELEMENT)
 
 
 def decode_transaction(args: Args) -> Transaction:

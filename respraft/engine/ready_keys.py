@@ -4,17 +4,15 @@ reads."""
 import random
 from itertools import islice
 
-from respraft.commands.raft import revision_of
-from respraft.commands.stream_ids import next_id
-from respraft.engine.budget import READ_WORK_MAX
 from respraft.engine.context import Context
 from respraft.engine.definition import Definition
 from respraft.engine.disk_full import adds_data, full_node
+from respraft.engine.revisions import revision_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
 from respraft.keyspace.record import LIST, type_of
 from respraft.keyspace.sorted_sets import SortedSet
-from respraft.keyspace.streams import Stream
+from respraft.keyspace.streams import Stream, next_id
 
 
 class ReadyKeys:
@@ -70,5 +68,4 @@ class ReadyKeys:
 
     def _reading(self, database: int) -> Context:
         self._context.use(database)
-        self._context.begin(READ_WORK_MAX)
         return self._context

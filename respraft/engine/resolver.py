@@ -1,76 +1,143 @@
-"""Finds what the words of a command mean: its definition, and who runs it."""
+"""Finds the definition and the user of each command that the executor gets.
+
+A command that cannot run gets a definition whose function raises the error. So it takes the same route as any
+other command.
+"""
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Final
 
-from respraft.engine.acl_users import AS, Access, Users
-from respraft.engine.batch import MALFORMED, UNKNOWN
-from respraft.engine.definition import Args, Definition
+from respraft.engine.acl import User
+from respraft.engine.acl_users import AS, DEFAULT, Users, needs_check
+from respraft.engine.batch import Calls
+from respraft.engine.context import Context
+from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.disk_full import NO_ROOM, adds_data
 from respraft.keyspace.system_tables import SystemTable
 from respraft.replica.columns import Columns
+from respraft.resp.errors import ReplyError, unknown_command, wrong_arity
+from respraft.resp.replies import Reply
 
 
 class Resolver:
     def __init__(
-        self, lookup: Callable[[bytes], Definition | None], texts: SystemTable, transaction: Definition
+        self, lookup: Callable[[bytes], Definition | None], users: SystemTable, transaction: Definition
     ) -> None:
-        """Find commands of the table, and transactions.
+        """Find the commands of a table, and transactions.
 
         Args:
             lookup: Returns the definition of a command. Names come as clients spelled them.
-            texts: The users of the state, with their rules.
+            users: The stored ACL rules.
             transaction: The definition of transactions, which are not in the table.
         """
-        self._lookup = lookup
-        self._transaction = transaction
-        self.users = Users(texts)
-        """The users of the state."""
-        self.short = False
+        self._lookup: Final = lookup
+        self._transaction: Final = transaction
+        self.users: Final = Users(users)
+        self.user: User | None = None
+        """Whose ACL rules hold for the running command. None: there are none to check."""
+        self.is_disk_full = False
         """The disk of a node is nearly full, so commands that add data are refused."""
-        self._access = Access(self.users, self.definition, self._definitions)
-        self._some_attributed = False  # Some of the commands that were just looked up name their user.
 
-    def look_up(
-        self, commands: Sequence[Args], *, inside: bool = False
-    ) -> tuple[Sequence[Args], list[Definition], list[Any]]:
-        """Return the commands as their functions want them, their definitions, and their users (`Calls`).
-
-        `inside`: they are the commands of a transaction.
-        """
+    def resolve(
+        self, commands: Sequence[Args], databases: Sequence[int], *, in_transaction: bool = False
+    ) -> Calls:
+        """Return commands ready to run, without their `AS user`. The users keep the rules that they have
+        now."""
+        if type(commands) is Columns and commands.name == AS:
+            unlimited = self._without_unlimited_user(commands)
+            if unlimited is not None:
+                return Calls(unlimited, databases, self._definitions(unlimited), [])
         definitions = self._definitions(commands)
-        if not self._some_attributed and self.users.limited_default is None:
-            return commands, definitions, []
-        self._some_attributed = False
-        return self._access.check(commands, definitions, inside=inside)
-
-    def _definitions(self, commands: Sequence[Args]) -> list[Definition]:
-        if isinstance(commands, Columns) and not self._has_subcommands(commands.name):
-            return [self.definition(commands[0])] * len(commands)
-        return [self.definition(args) for args in commands]
-
-    def _has_subcommands(self, name: bytes) -> bool:
-        definition = self._lookup(name)
-        return definition is not None and len(definition.subcommands) > 0
-
-    def find(self, args: Args) -> Definition | None:
-        """Return the definition of a command, or None. It has no name if the number of words is wrong."""
-        definition = self.definition(args)
-        return None if definition is UNKNOWN or definition is self._access.attributed else definition
+        default = self.users.limited_default
+        if default is None and not _has_attributed(definitions):
+            return Calls(commands, databases, definitions, [])
+        # The rules may have changed since the client's node checked the reads of a transaction.
+        checks_all = in_transaction and self.users.compat.acl_checks_reads_in_multi
+        rows = list(commands)
+        users: list[User | None] = []
+        for position, definition in enumerate(definitions):
+            if definition is not _ATTRIBUTED:
+                users.append(default if checks_all or needs_check(definition) else None)
+                continue
+            name, rows[position] = rows[position][1], rows[position][2:]
+            user = self.users[name]
+            is_deleted = user is None and name != DEFAULT
+            definitions[position] = _OF_DELETED_USER if is_deleted else self.definition(rows[position])
+            users.append(None if user is None or user.may_do_all else user)
+        return Calls(rows, databases, definitions, users)
 
     def definition(self, args: Args) -> Definition:
-        """Return the definition of a command. An unknown command gets one that replies with an error."""
+        """Return the definition of a command or subcommand. It has no name if the command cannot run."""
         definition = self._lookup(args[0])
-        if definition is None and args[0] == self._transaction.name:
-            return self._transaction
-        if definition is None and args[0] == AS and len(args) > 2:
-            self._some_attributed = True
-            return self._access.attributed
-        if definition is not None and definition.subcommands and len(args) > 1:
+        if definition is None:
+            if args[0] == self._transaction.name:
+                return self._transaction
+            return _ATTRIBUTED if args[0] == AS and len(args) > 2 else _UNKNOWN
+        if definition.subcommands and len(args) > 1:
             definition = definition.subcommands.get(args[1].upper())
         if definition is None or definition.function is None:
-            return UNKNOWN
+            return _UNKNOWN
         # The node that wrote the entry has checked this. If it made a mistake, the others must not stop.
         if not definition.args_min <= len(args) <= definition.args_max:
-            return MALFORMED
-        return NO_ROOM if self.short and adds_data(definition) else definition
+            return _MALFORMED
+        return NO_ROOM if self.is_disk_full and adds_data(definition) else definition
+
+    def find(self, args: Args) -> Definition | None:
+        """Do what `definition` does, but return None for an unknown command."""
+        definition = self.definition(args)
+        return None if definition is _UNKNOWN or definition is _ATTRIBUTED else definition
+
+    def _definitions(self, commands: Sequence[Args]) -> list[Definition]:
+        if type(commands) is Columns:
+            definition = self._lookup(commands.name)
+            if definition is None or not definition.subcommands:
+                return [self.definition(commands[0])] * len(commands)
+        return [self.definition(args) for args in commands]
+
+    def _without_unlimited_user(self, commands: Columns) -> Columns | None:
+        """Return the commands behind `AS user` if they are uniform, and that one user may do everything."""
+        if len(commands.arguments) < 3:
+            return None
+        users, names, *arguments = commands.arguments
+        user = self.users[users[0]]
+        if user is None or not user.may_do_all or len(set(users)) > 1 or len(set(names)) > 1:
+            return None
+        return Columns(names[0], arguments)
+
+
+def _has_attributed(definitions: list[Definition]) -> bool:
+    return any(definition is _ATTRIBUTED for definition in definitions)
+
+
+def refusing(definition: Definition, error: ReplyError) -> Definition:
+    """Return a definition with the same name that only fails. It has no weight and no batch function."""
+
+    def function(_context: Context, _args: Args) -> Reply:
+        raise error
+
+    return Definition(name=definition.name, arity=-1, kind=definition.kind, function=function)
+
+
+def _unknown(_context: Context, args: Args) -> Reply:
+    raise unknown_command(args[0], args[1:])
+
+
+def _malformed(_context: Context, args: Args) -> Reply:
+    raise wrong_arity(args[0].decode("utf-8", "surrogateescape").lower())
+
+
+def _deleted(_context: Context, _args: Args) -> Reply:
+    raise ReplyError("NOPERM", "the user of this connection was deleted. Log in again")
+
+
+def _attributed(context: Context, args: Args) -> Reply:
+    """Refuse `RAFT.IF key revision AS ...`. Only the server puts AS in front of a command."""
+    if not context.compat.refuses_wrapped_as:
+        raise AssertionError("AS is no command")
+    return _unknown(context, args)
+
+
+_UNKNOWN: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_unknown)
+_MALFORMED: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_malformed)
+_OF_DELETED_USER: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_deleted)
+_ATTRIBUTED: Final = Definition(name=b"", arity=-1, kind=Kind.WRITE, function=_attributed)

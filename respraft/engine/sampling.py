@@ -5,10 +5,7 @@ All nodes must draw the same. Python promises that for `random()` alone, not for
 
 from collections.abc import Callable
 from random import Random
-from typing import Final, TypeVar
-
-DRAW_ELEMENTS: Final = 10
-"""The work of one draw from a large collection, in elements. A draw reads a part of the rows."""
+from typing import TypeVar
 
 _Element = TypeVar("_Element")
 
@@ -31,13 +28,6 @@ def draw_positions(random: Random, size: int, count: int) -> list[int]:
         drawn.append(moved.get(other, other))
         moved[other] = moved.get(place, place)
     return drawn
-
-
-def work_of_draws(count: int, size: int, *, has_rows: bool) -> int:
-    """Return how many elements a command counts for that draws `count` of `size` elements."""
-    if count < 0 or not has_rows:
-        return -count * (DRAW_ELEMENTS if has_rows else 1) if count < 0 else min(count, size)
-    return min(count * DRAW_ELEMENTS, size)
 
 
 def draw(

@@ -1,30 +1,30 @@
-"""The Redis keyspace as the machine of a replica (`replica/state_machine.py` says what a machine promises).
+"""The Redis keyspace as the state machine of a replica. `replica/state_machine.py` has the contract.
 
-Commands are run by `executor.py`. Their changes lie in `keyspace/`. This module joins both, and removes
-expired keys.
+`executor.py` runs the commands, and `keyspace/` has their changes. This module joins both, removes expired
+keys, and opens a new keyspace when a snapshot replaces the state.
 """
 
 import logging
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
-from respraft.commands.first_release import replay
-from respraft.commands.functions import only_reads
 from respraft.compat import NEW_CLUSTER, at_level
 from respraft.engine.acl_users import Users
 from respraft.engine.batch import by_columns, with_first_subcommand
 from respraft.engine.command_stats import Meter
-from respraft.engine.definition import Definition
+from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import no_receivers
 from respraft.engine.executor import Executor
+from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
-from respraft.keyspace.keyspace import CHANGED_BYTES_MAX, READ_BYTES_MAX, Keyspace
+from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
-from respraft.resp.replies import Reply, checksum
+from respraft.replica.state_machine import ContinueLater
+from respraft.resp.replies import checksum
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
 
@@ -34,6 +34,9 @@ EXPIRED_KEYS_MAX: Final = 200
 EXPIRED_KEYS_BESIDES: Final = 20
 """Expired keys that an entry with commands removes at most, plus two for each command. So expired keys
 become fewer under every load, and the store keeps up."""
+
+Replay: TypeAlias = Callable[[Keyspace, int, int, Sequence[Args], Sequence[int]], None]
+"""Applies a log entry of the first release (`commands/first_release.py`)."""
 
 _log: Final = logging.getLogger("respraft.commands")
 
@@ -46,9 +49,10 @@ class KeyspaceMachine:
         store: StateStore,
         *,
         lookup: Callable[[bytes], Definition | None],
+        replay: Replay | None = None,
         rng: random.Random | None = None,
         meter: Meter | None = None,
-        read_bytes_max: int = READ_BYTES_MAX,
+        read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
     ) -> None:
         """Start from what the store holds.
@@ -56,6 +60,7 @@ class KeyspaceMachine:
         Args:
             store: Belongs to the machine from now on. The caller closes it.
             lookup: The command table. Names come as clients spelled them.
+            replay: Needed if the log can have entries of the first release.
             rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
             meter: Measures the commands.
             read_bytes_max: Memory for rows that were read.
@@ -63,11 +68,12 @@ class KeyspaceMachine:
         """
         self.meter: Final = meter or Meter()
         self._lookup = self.meter.lookup = lookup
+        self._replay = replay
         self._rng = random.Random() if rng is None else rng
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max
         self._commands = 0  # Of the entry that is being applied.
-        self._run_load = 0.0  # The sum of `Executor.entry_load` since the last commit.
+        self._run_load = 0.0  # The sum of `Budget.entry_load` since the last commit.
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
         self._receivers: Callable[[int, bytes], int] = no_receivers
@@ -85,12 +91,12 @@ class KeyspaceMachine:
         )
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
-        self._execution = Executor(self._keyspace, self._lookup, self._rng, self.meter)
+        self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
         self._stocks = ReadyKeys(self._keyspace, self._rng)
-        self._execution.want_effects(self._wanted_effects)
-        self._execution.use_compat(self._compat)
-        self._execution.receivers = self._receivers
-        self._execution.scripting.show = self._show
+        self._executor.context.want_effects(self._wanted_effects)
+        self._executor.use_compat(self._compat)
+        self._executor.context.effects.receivers = self._receivers
+        self._executor.scripting.show = self._show
 
     @property
     def databases(self) -> int:
@@ -110,7 +116,7 @@ class KeyspaceMachine:
     def use_level(self, level: int) -> None:
         """Use the switches of this feature level from the next entry on."""
         self._compat = at_level(level)
-        self._execution.use_compat(self._compat)
+        self._executor.use_compat(self._compat)
 
     def apply(
         self,
@@ -119,13 +125,14 @@ class KeyspaceMachine:
         commands: Sequence[list[bytes]],
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, list[bytes]]],
-    ) -> list[Reply]:
-        """Run one committed batch and the reads inside it; return the replies in that order."""
+    ) -> list[Outcome]:
+        """Run one committed batch and the reads inside it; return their outcomes in that order."""
         self._keyspace.begin()
         if self._compat.replays_first_release and not self._has_old_rows:
+            assert self._replay is not None, "a node's state machine can replay the first release"
             self._keyspace.allow_writes(allowed=True)
             try:
-                replay(self._keyspace, index, time_ms, commands, databases)
+                self._replay(self._keyspace, index, time_ms, commands, databases)
             finally:
                 self._keyspace.allow_writes(allowed=False)
             return []
@@ -133,17 +140,16 @@ class KeyspaceMachine:
         start_s = self.meter.clock_s()
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
-        self._execution.scripting.writes_checksum = 0
-        replies = self._execution.apply(index, time_ms, commands, databases, reads)
+        outcomes = self._executor.apply(index, time_ms, commands, databases, reads)
         self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
-        self._run_load += self._execution.entry_load()
-        return replies
+        self._run_load += self._executor.budget.entry_load()
+        return outcomes
 
-    def checksum(self, replies: list[Reply], value: int) -> int:
+    def checksum(self, replies: list[Outcome], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
         try:
-            return checksum(replies, value ^ self._execution.scripting.writes_checksum)
+            return checksum(list(replies_of(replies)), value ^ self._executor.scripting.writes_checksum)
         except Exception as error:  # A reply that cannot be encoded must not stop every node.
             self.meter.count_internal_error("the encoding of a reply", error)
             return value
@@ -152,7 +158,7 @@ class KeyspaceMachine:
         """Remove some of the keys whose deadline the log's time has reached."""
         commands, self._commands = self._commands, 0
         most = EXPIRED_KEYS_BESIDES + 2 * commands if commands else EXPIRED_KEYS_MAX
-        count = self._execution.expire(index, time_ms, most)
+        count = self._executor.expire(index, time_ms, most)
         self.expired_keys += count
         return count
 
@@ -166,19 +172,19 @@ class KeyspaceMachine:
     def want_effects(self, kinds: int) -> None:
         """Collect effects of these kinds (`effects.py`) from now on, and no others."""
         self._wanted_effects = kinds
-        self._execution.want_effects(kinds)
+        self._executor.context.want_effects(kinds)
 
     def commit(self, meta: Mapping[bytes, bytes]) -> list[Any]:
         """End a run, and return its effects."""
         self._run_load = 0.0
         if self._has_old_rows and self._compat.converts_old_rows:
-            effects = self._execution.take_effects()
+            effects = self._executor.context.effects.take()
             self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
             self.flush()
             self._open(self._store)
             return effects
         self._keyspace.commit(meta)
-        return self._execution.take_effects()
+        return self._executor.context.effects.take()
 
     def takes_more(self) -> bool:
         """Tell whether entries may be applied now. False: the store is behind."""
@@ -190,53 +196,48 @@ class KeyspaceMachine:
 
     def read(
         self, commands: Sequence[tuple[int, list[bytes]]], log_time_ms: int, now_ms: int
-    ) -> list[Reply] | None:
-        """Answer reads from the committed state; None when a key is due that the log's time has not reached.
-
-        They run on the event loop, one after the other, each with a bounded amount of work. Past
-        `READ_BYTES_MAX` of `executor.py` the replies end, and the commands behind them have not run.
-        """
+    ) -> list[Outcome] | None:
+        """Run one turn of reads on the committed state (`Machine.read`)."""
         start_s = self.meter.clock_s()
         self.meter.lookups.begin()
         databases = [database for database, _ in commands]
         rows = [args for _, args in commands]
-        calls = by_columns(rows)
+        # Only a batch gains from columns. A sliced read needs its own arguments, which carry its progress.
+        first = self._lookup(rows[0][0]) if rows else None
+        calls = rows if first is None or first.batch is None else by_columns(rows)
         self.activity.begin(0, 0)
         try:
-            replies = self._execution.read(calls, rows, databases, log_time_ms, now_ms)
+            outcomes = self._executor.read(calls, databases if any(databases) else [], log_time_ms, now_ms)
         finally:
             self.activity.end()
             self._keyspace.trim()
-        if replies is None:
+        if outcomes is None:
             self.meter.inside = []  # The same transactions run again.
-        else:
-            self.meter.lookups.end()
-            self.meter.count(calls if len(replies) == len(rows) else rows[: len(replies)], start_s)
-        return replies
+            return None
+        done = len(outcomes) - 1 if outcomes and isinstance(outcomes[-1], ContinueLater) else len(outcomes)
+        self.meter.lookups.end()
+        self.meter.count(calls if done == len(rows) else rows[:done], start_s)
+        return outcomes
 
     def count_receivers(self, count: Callable[[int, bytes], int]) -> None:
         """Use a function that returns how many subscribers get a message, for the replies to PUBLISH."""
-        self._receivers = self._execution.receivers = count
+        self._receivers = self._executor.context.effects.receivers = count
 
     def only_reads(self, args: list[bytes]) -> bool:
         """Tell whether the script or the function of a command says that it only reads."""
-        return only_reads(self._execution.scripting, args)
+        return self._executor.scripting.only_reads(args)
 
     def script_usage(self) -> ScriptUsage:
         """Return how many scripts and functions there are, and what they need."""
-        return self._execution.scripting.usage()
+        return self._executor.scripting.usage()
 
     def show_scripts(self, show: Callable[[int, list[bytes]], None] | None) -> None:
         """Let a function have database and words of each command that a script calls. None: show nobody."""
-        self._show = self._execution.scripting.show = show
-
-    def has_read(self, origin: int) -> bool:
-        """Tell whether a script that has just run has read keys (`Scripting.has_read`)."""
-        return self._execution.scripting.has_read(origin)
+        self._show = self._executor.scripting.show = show
 
     def may_only_read(self, args: list[bytes]) -> bool:
         """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
-        return self._execution.scripting.may_only_read(args)
+        return self._executor.scripting.may_only_read(args)
 
     def stocks(self, log_time_ms: int) -> ReadyKeys:
         """Return what tells, by reading, whether blocked clients would find something."""
@@ -246,7 +247,7 @@ class KeyspaceMachine:
     @property
     def users(self) -> Users:
         """Return the users of the state, with their access rules."""
-        return self._execution.users
+        return self._executor.resolver.users
 
     def is_short(self, node_id: int) -> bool:
         """Return whether a node has said that it has little room on its disk (`disk_full.py`)."""
@@ -262,7 +263,7 @@ class KeyspaceMachine:
 
     def unloadable_items(self) -> int:
         """Return how many stored users, settings and function libraries this node cannot load."""
-        libraries = self._execution.scripting.unloadable()
+        libraries = self._executor.scripting.unloadable()
         return len(self.users.unreadable) + len(self._keyspace.settings.unreadable) + len(libraries)
 
     def settings(self) -> dict[str, int]:

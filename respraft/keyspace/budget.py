@@ -4,12 +4,13 @@
     stored     written, so that they stay in memory until a flush
     touched    copied or searched, also if they are dropped at once. This bounds the time
 
+`RowBudget` is a part of `Budget` (`engine/budget.py`), which sets its limit for each command.
 `Rows` charges what is iterated and written, so commands need no line of their own. Who keeps the result of
 `Rows.get`, or multiplies elements, calls `hold`.
 
 A charge depends on the command and the data alone. It is the same whether a row is cached, flushed or not.
-Records are not charged here (`Context.spend_bytes`, `Keyspace.written_bytes`), so SETs that run together
-charge the same as single ones: nothing.
+Records are not charged here (`Budget.spend_bytes`, `Keyspace.written_bytes`), so a batch of SETs
+charges the same as single ones: nothing.
 """
 
 from typing import Final, TypeAlias
@@ -27,8 +28,8 @@ GETBIT on one large string count its bytes once."""
 TOUCHED_PER_HELD: Final = 8
 """A command may touch so many times the bytes that it may hold."""
 
-Charges: TypeAlias = tuple[int, int, int, int]
-"""What `Budget.mark` returns."""
+RowCharges: TypeAlias = tuple[int, int, int, int]
+"""What `RowBudget.mark` returns."""
 
 
 class OverBudget(Exception):
@@ -36,7 +37,7 @@ class OverBudget(Exception):
     limit."""
 
 
-class Budget:
+class RowBudget:
     """Outside of a command there is no limit."""
 
     __slots__ = ("_bytes_max", "_pinned", "_written", "held", "passed", "pinned_bytes", "stored", "touched")
@@ -125,11 +126,11 @@ class Budget:
         if self.stored > self._bytes_max:
             raise OverBudget(self._bytes_max)
 
-    def mark(self) -> Charges:
+    def mark(self) -> RowCharges:
         """Return the charges so far, for `rewind`."""
         return self.stored, self.touched, len(self._pinned), len(self._written)
 
-    def rewind(self, mark: Charges) -> None:
+    def rewind(self, mark: RowCharges) -> None:
         """Take back the charges since a mark, because a part of the command runs again on this node."""
         self.stored, self.touched, pinned, written = mark
         while len(self._pinned) > pinned:

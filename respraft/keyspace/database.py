@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from respraft.keyspace.budget import Budget
+from respraft.keyspace.budget import RowBudget
 from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
@@ -160,7 +160,7 @@ class Database:
         journal: Journal,
         next_number: Callable[[], int],
         settings: Settings,
-        budget: Budget,
+        budget: RowBudget,
         removals: Removals,
     ) -> None:
         """Open a database.

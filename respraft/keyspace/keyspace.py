@@ -15,7 +15,7 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-from respraft.keyspace.budget import PINNED_BYTES_MAX, Budget
+from respraft.keyspace.budget import PINNED_BYTES_MAX, RowBudget
 from respraft.keyspace.database import Database
 from respraft.keyspace.hashes import remove_expired_fields
 from respraft.keyspace.once_replies import OnceReplies
@@ -51,7 +51,7 @@ BUFFERED_WHILE_BUSY: Final = 1.25
 until the store is free.
 """
 
-READ_BYTES_MAX: Final = 32 << 20
+CACHE_BYTES_MAX: Final = 32 << 20
 """Memory for rows that were read from the store: 100,000 keys of 100 bytes."""
 
 EVICTED_AT_ONCE: Final = 1024
@@ -88,7 +88,7 @@ class Keyspace:
         self,
         store: StateStore,
         *,
-        read_bytes_max: int = READ_BYTES_MAX,
+        read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
     ) -> None:
         """Start from what the store holds.
@@ -104,7 +104,7 @@ class Keyspace:
         self._tally = Tally(read_bytes_max + PINNED_BYTES_MAX)
         self.marks: Final = self._tally.marks
         """See `Tally.marks`."""
-        self.budget: Final = Budget()
+        self.budget: Final = RowBudget()
         """For the databases of clients. The others charge nothing, as each node reads them at its own
         times."""
         self.evicted_bytes = 0
@@ -124,7 +124,7 @@ class Keyspace:
                 self.journal,
                 self._next_number,
                 self.settings,
-                self.budget if number < DATABASES else Budget(),
+                self.budget if number < DATABASES else RowBudget(),
                 self.removals,
             )
             for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES)
@@ -263,7 +263,7 @@ class Keyspace:
     def written_bytes(self) -> int:
         """Return the bytes of values put in the present entry, including overwritten and undone ones.
 
-        The executor sets it to 0 for each entry.
+        It is a counter of `Budget` (`engine/budget.py`).
         """
         return self._tally.written_bytes
 

@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from itertools import islice, repeat
 from typing import Final, Protocol, TypeAlias
 
-from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, Budget
+from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import placed, without_place
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, newest
 from respraft.storage.state_interface import StateStore
@@ -142,7 +142,7 @@ class Rows:
         empty: bool = False,
         clears: bool = False,
         collection: bool = False,
-        budget: Budget | None = None,
+        budget: RowBudget | None = None,
     ) -> None:
         """Open the map of a prefix.
 
@@ -167,7 +167,7 @@ class Rows:
         self._below: list[WriteBuffer] = []
         self._read: dict[bytes, bytes | None] = {}
         self._collection = collection
-        self.budget: Final = budget or Budget()
+        self.budget: Final = budget or RowBudget()
         self._open = False
         self.open()
 
@@ -577,7 +577,7 @@ class Rows:
 
 
 def _charged_items(
-    items: Iterator[tuple[bytes, bytes]], budget: Budget, *, held: bool
+    items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool
 ) -> Iterator[tuple[bytes, bytes]]:
     for item in items:
         if held:
@@ -587,7 +587,7 @@ def _charged_items(
         yield item
 
 
-def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: Budget, *, held: bool) -> Iterator[bytes]:
+def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool) -> Iterator[bytes]:
     for key, _ in items:  # Only rows in memory come with their value, so it must not count.
         if held:
             budget.hold(len(key))

@@ -412,3 +412,10 @@ class Stream:
 def _behind(key: bytes) -> bytes:
     """Return the first key after a key."""
     return key + b"\0"
+
+
+def next_id(entry_id: bytes) -> bytes | None:
+    """Return the next id; None after the highest one."""
+    if entry_id == HIGHEST_ID:
+        return None
+    return (int.from_bytes(entry_id, "big") + 1).to_bytes(16, "big")

@@ -109,7 +109,6 @@ def _export_database(
     while batch := list(islice(keys, TRIM_KEYS)):
         ctx.data.prefetch(batch)
         for key in batch:
-            ctx.work_left = ctx.bytes_left = NEVER
             record = ctx.find(key)
             if record is None:
                 continue  # It has expired.

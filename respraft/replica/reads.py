@@ -20,7 +20,7 @@ from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.read_barrier import ReadBarrier
-from respraft.replica.state_machine import Machine, Reply
+from respraft.replica.state_machine import ContinueLater, Machine, Reply
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
 
 
@@ -128,9 +128,8 @@ class Reads:
         if not groups:
             return []
         log_time_ms = self._applier.log_time_ms
-        commands = [pair for group in groups for pair in group.database_reads()]
         now_ms = max(log_time_ms, self._core.clock.now_ms())
-        replies = self._machine.read(commands, log_time_ms, now_ms)
+        replies = self._read(groups, log_time_ms, now_ms)
         if replies is None:
             return self._answer_one_by_one(groups, log_time_ms, now_ms)
         return self._share(groups, replies)
@@ -141,10 +140,22 @@ class Reads:
             return []
         self._counters.reads_stale += sum([group.count for group in groups])
         log_time_ms = self._applier.log_time_ms
-        commands = [pair for group in groups for pair in group.database_reads()]
-        replies = self._machine.read(commands, log_time_ms, log_time_ms)
+        replies = self._read(groups, log_time_ms, log_time_ms)
         assert replies is not None, "at the log's time, reads need no log entry"
         return self._share(groups, replies)
+
+    def _read(self, groups: list[CommandGroup], log_time_ms: int, now_ms: int) -> list[Reply] | None:
+        """Return the replies of the first reads. A read that needs more turns is replaced in its group."""
+        commands = [pair for group in groups for pair in group.database_reads()]
+        replies = self._machine.read(commands, log_time_ms, now_ms)
+        if replies and isinstance(replies[-1], ContinueLater):
+            later, place = replies.pop(), len(replies)
+            for group in groups:
+                if place < group.count:
+                    group.reads[place] = 0, later.command
+                    break
+                place -= group.count
+        return replies
 
     def _share(self, groups: list[CommandGroup], replies: Sequence[Reply]) -> list[Answer]:
         """Divide replies among the groups. Groups without replies run in the next turn.
@@ -172,7 +183,7 @@ class Reads:
         """Run each group by itself, because some of them need a log entry."""
         answers: list[Answer] = []
         for place, group in enumerate(groups):
-            replies = self._machine.read(group.database_reads(), log_time_ms, now_ms)
+            replies = self._read([group], log_time_ms, now_ms)
             if replies is None:
                 answers += self._read_at_entry(group)
                 continue

@@ -16,6 +16,7 @@ A state machine must ensure:
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
 from respraft.watchdog.activity import Activity
@@ -34,6 +35,14 @@ Reply: TypeAlias = Any
 Effect: TypeAlias = Any
 """Something that a command reports in addition to its reply, for example a keyspace notification. The replica
 does not look into it."""
+
+
+@dataclass(frozen=True, slots=True)
+class ContinueLater:
+    """What `read` returns for a long read that needs more turns."""
+
+    command: Command
+    """Takes the place of the read in a later call, and continues it."""
 
 
 class Machine(Protocol):
@@ -142,10 +151,10 @@ class Machine(Protocol):
         This is not called between `apply` and `commit`.
 
         Returns:
-            The replies. If the commands are too much work at once, the last ones have no reply. They get one
-            when the caller submits the same objects again. A long read may need many calls. None: a key has
-            expired at `now_ms`, but not at the log's time `log_time_ms`.
-            Then the reads need a log entry, so that all nodes agree on the key.
+            The replies. If the commands are too much work at once, the last ones have none, and the caller
+            submits them again. The last item may be `ContinueLater` in place of a reply.
+            None: a key has expired at `now_ms`, but not at the log's time `log_time_ms`. Then the reads need
+            a log entry, so that all nodes agree on the key.
         """
         ...
 

@@ -163,7 +163,6 @@ class Server:
             self.table,
             self.clients.by_id.get,
             subscribes=self.subscriptions.has,
-            has_read=None if self._keyspace is None else self._keyspace.has_read,
         )
         self.tracking.limit(self.config.client.tracking_keys_max)
         self.monitors = Monitors(

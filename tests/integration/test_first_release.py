@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from respraft.commands.first_release import replay
 from respraft.commands.registry import KEYSPACE
 from respraft.compat import FIRST_RELEASE
 from respraft.engine.state_machine import KeyspaceMachine
@@ -87,7 +88,7 @@ def test_a_replay_gives_the_converted_rows_of_the_first_release(name: str, tmp_p
     assert bool(busy) == name.startswith("busy")
     converted, replayed = MemoryStateStore(), MemoryStateStore()
     converted.write({**rows, KEY_OF_CONVERSION: b""})
-    machine = KeyspaceMachine(replayed, lookup=KEYSPACE.lookup)
+    machine = KeyspaceMachine(replayed, lookup=KEYSPACE.lookup, replay=replay)
     machine.use_level(FIRST_RELEASE.level)
     for index, time_ms, commands, databases in entries:
         machine.apply(index, time_ms, commands, databases, ())

@@ -138,18 +138,16 @@ class Machine:
 
     def _weigh(self, args: Args) -> _Weight:
         """Run a command. Return its seconds, and its part of each limit."""
-        execution = self.machine._execution
-        context = execution._context
+        budget = self.machine._executor.budget
         pace, began_s = _pace(), time.thread_time()
         reply = self.run(args)
         took_s = (time.thread_time() - began_s) * 2 / (pace + _pace())
         if isinstance(reply, ReplyError):
             assert "too much" in reply.text, reply.text
             return took_s, (1.0,)
-        elements = context.work_max - context.work_left
         return took_s, (
-            elements / context.work_max,
-            (COMMAND_BYTES_MAX - context.bytes_left) / COMMAND_BYTES_MAX,
+            budget.work_used / budget.work_max,
+            budget.bytes_used / COMMAND_BYTES_MAX,
             self.machine._keyspace.written_bytes / 2 / ENTRY_BYTES_MAX,
         )
 

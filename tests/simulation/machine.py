@@ -5,6 +5,7 @@ from typing import Any, Final, NamedTuple
 
 import hiredis
 
+from respraft.engine.outcomes import replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
@@ -50,18 +51,19 @@ class WatchedMachine(KeyspaceMachine):
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, list[bytes]]],
     ) -> list[Reply]:
-        replies = super().apply(index, time_ms, commands, databases, reads)
+        outcomes = super().apply(index, time_ms, commands, databases, reads)
+        replies = replies_of(outcomes)
         of_reads = {writes_before + place for place, (writes_before, _, _) in enumerate(reads)}
         places = [place for place in range(len(replies)) if place not in of_reads]
-        texts, context = encoded(replies), self._execution._context
+        texts = encoded(replies)
         self._batch = Batch(
             commands,
             databases,
             [texts[place] for place in places],
             [replies[place] for place in places],
-            (context.entry_work_left, context.entry_bytes_left),
+            self._executor.budget.entry_left(),
         )
-        return replies
+        return outcomes
 
     def expire(self, index: int, time_ms: int) -> int:
         count = super().expire(index, time_ms)

@@ -6,7 +6,6 @@ from typing import Final
 
 from respraft.commands.registry import KEYSPACE
 from respraft.engine import executor
-from respraft.engine.context import Context
 from respraft.engine.definition import Args
 from respraft.engine.multi import Transaction, decode_transaction
 from respraft.resp.replies import Reply
@@ -26,9 +25,8 @@ def _watched_keys_are_not_compared() -> Sequence[Replacement]:
 
 
 def _repeated_requests_are_executed() -> Sequence[Replacement]:
-    def once(ctx: Context, args: Args) -> Reply:
-        reply: Reply = ctx.call_any(args[3:])
-        return reply
+    def once(ctx: executor.CallingContext, args: Args) -> Reply:
+        return ctx.executor.call_wrapped(args[3:])
 
     definition = KEYSPACE.by_name[b"RAFT.ONCE"]
     return [(KEYSPACE.by_name, b"RAFT.ONCE", replace(definition, function=once))]

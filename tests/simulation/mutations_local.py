@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine import budget
 from respraft.engine.definition import Args, Definition
+from respraft.engine.executor import Caller
 from respraft.keyspace import rows as rows_module
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES, prefix_of
@@ -56,21 +56,20 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
     def serve_queue(
         self: BlockedClients, name: Name, queue: dict[BlockedClient, None], index: int = 0
     ) -> None:
-        execution = self._owner._node.machine._execution
-        context, keyspace = execution._context, execution._keyspace
+        executor = self._owner._node.machine._executor
+        context, keyspace = executor.context, executor._keyspace
         number, writable = keyspace.number, keyspace._tally.writable
         keyspace._tally.writable = True
         context.use(name[0])
-        context.revision = 0
         try:
             for blocked in queue:
-                context.begin(budget.WRITE_WORK_MAX)
-                execution.run_inside(lookup(blocked.args[0]), blocked.args)
+                context.budget.begin_read(is_script=True)
+                executor.call(lookup(blocked.args[0]), blocked.args, Caller.TRANSACTION)
         except ReplyError:
             if not undone_at_the_limit:
                 number = keyspace.number
                 keyspace.journal.clear()
-        execution._undo(0)
+        context.undo(0)
         keyspace.number, keyspace._tally.writable = number, writable
         original(self, name, queue, index)
 

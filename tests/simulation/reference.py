@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.registry import lookup
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT, NEW_EVENT, PASSED_ON, PLACE_BITS
+from respraft.engine.effects import PLACE_BITS
 from respraft.keyspace.record import META
 from respraft.raft.message import Index
 from respraft.storage.state_memory import MemoryStateStore
@@ -22,9 +22,6 @@ from tests.simulation.node import SimulatedNode
 
 PROBED: Final = 0.3
 """Share of the entries after which the reference answers some reads, so that nodes can compare theirs."""
-
-_OF_PASSING: Final = GENERIC_EVENT | LIST_EVENT | NEW_EVENT
-"""Without PASSED_ON, a node may leave out these effects of a push and the pop behind it."""
 
 
 class _Entry(NamedTuple):
@@ -81,9 +78,8 @@ class Reference:
     def reported(self, node: SimulatedNode, indexes: range, effects: Sequence[KeyEffect]) -> None:
         """A node has applied these entries. It must report the effects that it wants, in the log's order."""
         wanted = node.machine.wanted
-        kinds = wanted if wanted & PASSED_ON else wanted & ~_OF_PASSING
-        right = [each for index in indexes for each in self._entries[index].effects if each.kind & kinds]
-        own = [each for each in effects if each.kind & (kinds | ~wanted)]
+        right = [each for index in indexes for each in self._entries[index].effects if each.kind & wanted]
+        own = list(effects)
         assert own == right, _differs(node, "effects", indexes[-1], own, right)
 
     def compare_reads(self, node: SimulatedNode, index: Index) -> None:

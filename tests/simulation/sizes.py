@@ -90,7 +90,7 @@ BY_NODE: Final[Table] = {
     "server.runtime.effect_queue.PORTION": (500, 1),
 }
 
-ARGUMENTS: Final = ("keyspace.keyspace.READ_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")
+ARGUMENTS: Final = ("keyspace.keyspace.CACHE_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")
 """Defaults of arguments. Each life of a node passes its own values (`habits.py`)."""
 
 

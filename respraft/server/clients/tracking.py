@@ -15,9 +15,10 @@ from typing import Any, Final, Protocol
 from respraft.engine.acl_users import original
 from respraft.engine.definition import CALLS, READONLY, Args, Definition, keys_of
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS, PLACE_BITS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
+from respraft.engine.outcomes import KeysRead
 from respraft.engine.table import CommandTable
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
@@ -116,7 +117,6 @@ class TrackingTable(EffectReceiver):
         find_client: Callable[[int], Client | None],
         *,
         subscribes: Callable[[Any], bool],
-        has_read: Callable[[int], bool] | None = None,
     ) -> None:
         """Begin without clients. Effects are only collected while there are some.
 
@@ -125,13 +125,11 @@ class TrackingTable(EffectReceiver):
             table: Knows which arguments are keys.
             find_client: Returns a connection by its id.
             subscribes: Tells whether a connection has subscriptions.
-            has_read: Tells whether a script has read keys (`KeyspaceMachine.has_read`).
         """
         self._effects = effects
         self._table = table
         self._find_client = find_client
         self._subscribes = subscribes
-        self._has_read = has_read
         self._clients: dict[Client, None] = {}
         # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
         self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
@@ -171,7 +169,7 @@ class TrackingTable(EffectReceiver):
                 self._lengths[len(prefix)] += 1
             self._by_prefix[prefix][client] = None
             self._prefixes_total += 1
-        self._effects.listen(self, ALL_EFFECTS, for_clients=True)
+        self._effects.listen(self, ALL_EFFECTS | KEY_READS, for_clients=True)
 
     def end(self, client: Client) -> None:
         """Track nothing more for a client."""
@@ -217,9 +215,7 @@ class TrackingTable(EffectReceiver):
         if tracking is not None and not tracking.broadcast:
             tracking.caching = False
             for args in commands:
-                self._remember(
-                    client.id, self._keys_read(args, 0), tracking.own[-1].stop if tracking.own else 0
-                )
+                self._remember(client.id, self._keys_read(args), tracking.own[-1].stop if tracking.own else 0)
 
     def _replies_late(self, client: Client) -> None:
         """Tell a client to drop its cache. Send this message after the replies of this turn.
@@ -250,13 +246,16 @@ class TrackingTable(EffectReceiver):
             return
         if not answer.index and tracking.own:
             revision = tracking.own[-1].stop
-        # Each command with its origin (`_keys_read`), and with the number of writes that it has seen.
-        writes = [(args, revision + place, place + 1) for place, args in enumerate(group.writes)]
-        reads = [(args, -id(args), before) for before, args in group.reads]
-        commands = reads + writes if reads and not group.reads[0][0] else writes + reads
+        # The commands in the order of their replies, each with the number of writes that it has seen.
+        commands = [(args, place + 1) for place, args in enumerate(group.writes)]
+        for place, (before, args) in enumerate(group.reads):
+            commands.insert(before + place, (args, before))
+        outcomes = answer.replies[len(group.replies) :]
         chosen = int(caching)  # CLIENT CACHING concerns the first command.
-        for args, origin, seen in commands[:chosen] if tracking.opt_in else commands[chosen:]:
-            self._remember(client.id, self._keys_read(args, origin), revision + seen)
+        for place in range(chosen) if tracking.opt_in else range(chosen, len(commands)):
+            args, seen = commands[place]
+            has_read = place < len(outcomes) and isinstance(outcomes[place], KeysRead)
+            self._remember(client.id, self._keys_read(args, script_has_read=has_read), revision + seen)
 
     def _remember(self, client_id: int, keys: Sequence[bytes], revision: int) -> None:
         for key in keys:
@@ -268,17 +267,15 @@ class TrackingTable(EffectReceiver):
             readers[client_id] = max(readers.get(client_id, 0), revision)
         self._forget_later(len(keys))
 
-    def _keys_read(self, args: Args, origin: int) -> list[bytes]:
-        """Return the keys that a command has read. `origin` is that of a script; 0: it may have read."""
+    def _keys_read(self, args: Args, *, script_has_read: bool = True) -> list[bytes]:
+        """Return the keys that a command has read. A script in a transaction counts as having read."""
         if args[0] == TRANSACTION:
-            return [key for each in decode_transaction(args).commands for key in self._keys_read(each, 0)]
+            return [key for each in decode_transaction(args).commands for key in self._keys_read(each)]
         args = original(args)
         definition = self._table.check(args)
         if isinstance(definition, ReplyError):
             return []
-        reads = definition.flags & READONLY
-        if definition.flags & CALLS:
-            reads = not origin or self._has_read is None or self._has_read(origin)
+        reads = script_has_read if definition.flags & CALLS else definition.flags & READONLY
         return keys_of(definition, args) if reads else []
 
     def limit(self, keys_max: int) -> None:

@@ -29,7 +29,7 @@ from respraft.storage.state_files import StateFiles
 SNAPSHOTS_MAX: Final = 4
 """Snapshots at a time. Each one keeps files on the disk that RocksDB has replaced since."""
 
-READ_BYTES_MAX: Final = 1 << 20
+PART_BYTES_MAX: Final = 1 << 20
 """Longest part of a file in one reply: about 1 ms for the event loop."""
 
 _log: Final = logging.getLogger("respraft.server")
@@ -76,9 +76,9 @@ class BackupSource:
             offer, files = await self._of(client)
             if (known := dict(offer.files).get(name)) is None:
                 raise ReplyError("ERR", "the snapshot has no such file")
-            if not (0 <= offset < known and 0 < size <= READ_BYTES_MAX):
+            if not (0 <= offset < known and 0 < size <= PART_BYTES_MAX):
                 raise ReplyError(
-                    "ERR", f"a part must begin in the file, and have 1 to {READ_BYTES_MAX} bytes"
+                    "ERR", f"a part must begin in the file, and have 1 to {PART_BYTES_MAX} bytes"
                 )
             return await asyncio.to_thread(_part, files, name, offset, size)
 

@@ -20,9 +20,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from respraft.engine.acl_users import original
 from respraft.engine.definition import Definition
-from respraft.engine.scripting import WRITES
+from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
@@ -421,11 +420,11 @@ class ClientConnection(ClientSocket):
         if self._slow_log.without_client and group is not None:
             self._slow_log.answered(self, group)
         ask, self._ask = self._ask, None
-        replies = answer.replies
-        if len(replies) == 1 and replies[0] is WRITES:
-            assert group is not None, "this is the reply to it"
-            self.run_again(original(group.reads[0][1]))
+        outcomes = answer.replies
+        if len(outcomes) == 1 and isinstance(outcomes[0], NeedsLog):
+            self.run_again(outcomes[0].command)
             return
+        replies = replies_of(outcomes)
         error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
         if answer.unrun:  # These reads would have been too much work at once. Submit them again.
             self.commands_total -= self._queue.put_back(answer.unrun, len(replies))

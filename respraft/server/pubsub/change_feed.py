@@ -19,9 +19,10 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol
 
 from respraft.engine.acl import User
+from respraft.engine.costs import STEPS_PER_ELEMENT
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
-from respraft.engine.glob import STEPS_PER_ELEMENT, PatternMatcher
+from respraft.engine.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, Reply, encode

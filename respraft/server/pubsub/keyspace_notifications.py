@@ -18,7 +18,6 @@ from respraft.engine.effects import (
     LIST_EVENT,
     MESSAGE,
     NEW_EVENT,
-    PASSED_ON,
     SET_EVENT,
     SETTINGS_CHANGED,
     SORTED_SET_EVENT,
@@ -103,7 +102,7 @@ class KeyspaceNotifications(EffectReceiver):
             self._effects.listen(self, 0)
             return
         kinds = sum({KINDS.get(letter, 0) for letter in letters}) if self._by_key or self._by_event else 0
-        self._effects.listen(self, SETTINGS_CHANGED | kinds | (PASSED_ON if kinds else 0), for_clients=True)
+        self._effects.listen(self, SETTINGS_CHANGED | kinds, for_clients=True)
 
     def start(self, publish: Callable[[list[tuple[int, bytes, bytes]]], None]) -> None:
         """Call `publish` with the messages from now on: kind, channel and text of each one. Used for the

@@ -8,6 +8,7 @@ from respraft import compat
 from respraft.commands.registry import lookup
 from respraft.engine import scripting
 from respraft.engine.costs import CODE_BYTES_PER_ELEMENT
+from respraft.engine.outcomes import NeedsLog
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
 from respraft.resp.errors import ReplyError
@@ -247,7 +248,7 @@ def test_a_script_that_has_only_read_needs_no_log_entry_until_it_writes(session:
     assert machine.may_only_read(args)
     assert machine.read([(0, args)], NOON, NOON) == [b"v"]
     args[-1] = b"new"
-    assert machine.read([(0, args)], NOON, NOON) == [scripting.WRITES]
+    assert machine.read([(0, args)], NOON, NOON) == [NeedsLog(args)]
     assert not machine.may_only_read(args)
     assert session.run("EXISTS", "new") == 0
     assert session.apply(args) == b"1"

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.budget import READ_BYTES_MAX
+from respraft.engine.budget import TURN_BYTES_MAX
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
@@ -157,4 +157,4 @@ def test_many_gets_end_when_they_have_looked_at_enough() -> None:
     keyspace.run([b"SET", b"k", b"x" * size])
     replies = keyspace.machine.read([(0, [b"GET", b"k"])] * 5000, keyspace.now_ms, keyspace.now_ms)
     assert replies is not None
-    assert READ_BYTES_MAX // (2 * size) < len(replies) <= READ_BYTES_MAX // size + 1
+    assert TURN_BYTES_MAX // (2 * size) < len(replies) <= TURN_BYTES_MAX // size + 1

@@ -8,10 +8,11 @@ import tracemalloc
 
 import pytest
 
-from respraft.commands import list_handoff
 from respraft.commands.registry import lookup
-from respraft.engine import context, executor, sliced_reads
+from respraft.engine import budget as limits
+from respraft.engine import sliced_reads
 from respraft.engine.definition import Kind
+from respraft.engine.effects import KEY_READS
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import budget, keyspace, member_rows
@@ -19,6 +20,7 @@ from respraft.lua.interpreter import Limits
 from respraft.rdb.dump import seal
 from respraft.rdb.primitives import encode_string
 from respraft.rdb.values import encode_list, encode_text
+from respraft.replica.state_machine import ContinueLater
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state import RocksStateStore
@@ -233,11 +235,9 @@ def store(tmp_path_factory):
 @pytest.fixture
 def node(store, monkeypatch):
     for module, name, size in (
-        (context, "COMMAND_BYTES_MAX", LIMIT),
-        (executor, "COMMAND_BYTES_MAX", LIMIT),
-        (executor, "ENTRY_BYTES_MAX", LIMIT),
-        (executor, "READ_BYTES_MAX", LIMIT),
-        (list_handoff, "ENTRY_BYTES_MAX", LIMIT),
+        (limits, "COMMAND_BYTES_MAX", LIMIT),
+        (limits, "ENTRY_BYTES_MAX", LIMIT),
+        (limits, "TURN_BYTES_MAX", LIMIT),
         (budget, "PINNED_BYTES_MAX", LIMIT // 2),
         (keyspace, "PINNED_BYTES_MAX", LIMIT // 2),
         (member_rows, "AT_ONCE_BYTES_MAX", LIMIT // 4),
@@ -250,7 +250,7 @@ class Node:
     def __init__(self, store):
         self.machine = KeyspaceMachine(store, lookup=lookup, read_bytes_max=LIMIT // 8, rng=random.Random(0))
         self.machine.use_level(3)
-        self.machine.want_effects(-1)
+        self.machine.want_effects(~KEY_READS)
         self.index = 10_000
 
     def apply(self, commands, reads=()):
@@ -384,7 +384,7 @@ def test_a_row_that_changes_often_is_undone_to_each_command(node):
 
 def test_a_script_that_runs_again_on_one_node_is_charged_once(node, store):
     again = Node(store)
-    again.machine._execution.scripting.limits = Limits(first_try_bytes=2 << 20)
+    again.machine._executor.scripting.limits = Limits(first_try_bytes=2 << 20)
     script = b"redis.call('COPY', 'one_list', 'new') redis.call('SETBIT', 'wide', 32767, 1)"
     script += b" return redis.call('HSTRLEN', 'hash', 'f1') + #string.rep('x', 3000000)"
     for each in (node, again):
@@ -401,7 +401,8 @@ def test_the_slices_of_a_long_read_share_the_limit(node, monkeypatch):
     monkeypatch.setattr(sliced_reads, "SLICE_ELEMENTS", 5)
 
     def read_in_turns(commands):
-        replies = next(filter(None, (node.read(commands) for _ in range(MANY))))
+        while isinstance((replies := node.read(commands))[0], ContinueLater):
+            commands = [replies[0].command]
         assert is_too_big(replies[0])
         return replies
 

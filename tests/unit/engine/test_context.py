@@ -41,7 +41,7 @@ class Session:
         self.context = Context(self.keyspace, random.Random(0))
         self.context.now_ms = self.context.log_time_ms = NOON
         self.context.revision = 1 << 20
-        self.context.work_left = READ_WORK_MAX
+        self.context.is_write = True
 
     def commit(self) -> None:
         self.keyspace.journal.clear()
@@ -165,9 +165,9 @@ def test_keys_are_in_the_order_of_their_hash_whether_committed_or_not(
 def test_keys_are_bounded_work(context: Context) -> None:
     for number in range(10):
         context.set_string(b"%d" % number, b"1")
-    context.work_left = 10
+    context.budget.begin_read(is_script=False)
+    context.spend(READ_WORK_MAX - 19)
     assert len(list(all_keys(context))) == 10
-    context.work_left = 9
     with pytest.raises(ReplyError, match="too much work"):
         list(all_keys(context))
 
@@ -256,7 +256,7 @@ def test_a_random_key_is_found_behind_many_expired_ones(context: Context) -> Non
 def test_random_keys_are_spread_over_the_keyspace(context: Context, number: int) -> None:
     for at in range(number):
         context.set_string(b"key:%d" % at, b"1")
-    context.revision = 0
+    context.is_write = False
     drawn = Counter(random_key(context) for _ in range(100 * number))
     assert len(drawn) == number
     assert max(drawn.values()) < 400
@@ -362,6 +362,6 @@ def test_undo_takes_back_the_effects_of_a_command(session: Session, context: Con
 
 def test_reads_have_no_effects(context: Context) -> None:
     context.effects.wanted = ALL_EFFECTS
-    context.revision = 0
+    context.is_write = False
     context.notify(GENERIC_EVENT, "touch", b"k")
     assert context.effects.take() == []

@@ -5,9 +5,9 @@
 
 import pytest
 
-from respraft import compat
-from respraft.engine.budget import TRANSACTION_WORK_MAX
-from respraft.engine.costs import PENDING_ELEMENTS, spend_more
+from respraft.compat import CURRENT
+from respraft.engine.budget import READ_WORK_MAX, TRANSACTION_WORK_MAX
+from respraft.engine.costs import PENDING_ELEMENTS
 from respraft.engine.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
@@ -69,16 +69,18 @@ def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scrip
 
 
 def test_a_single_read_may_do_such_work_too() -> None:
-    context = ContextSession().context
-    context.compat, context.revision = compat.at_level(2), 0
-    context.begin(10)
-    spend_more(context, 100)
-    context.spend(10)
-    assert context.work_max - context.work_left == 110, "the turn ends early"
-    context.begin(10)
-    context.inside = True
+    budget = ContextSession().context.budget
+    budget.compat = CURRENT
+    budget.begin_turn()
+    budget.begin_read(is_script=False)
+    budget.spend_more(READ_WORK_MAX + 1)
+    budget.spend(10)
+    budget.end_read()
+    assert not budget.turn_allows_read()
+    budget.begin_read(is_script=False)
+    budget.begin_nested(0)
     with pytest.raises(ReplyError, match="too much work"):
-        spend_more(context, 100)
+        budget.spend_more(READ_WORK_MAX + 1)
 
 
 @pytest.mark.parametrize(
@@ -116,9 +118,9 @@ def test_a_script_that_only_reads_has_the_limit_of_other_scripts() -> None:
     assert isinstance(replies[1], ReplyError) and "too much work" in replies[1].text
 
 
-def test_commands_that_run_together_count_nothing() -> None:
-    """They do not run together on each node."""
-    assert [each.name for each in defined() if each.together is not None and each.work] == []
+def test_commands_with_a_batch_function_have_no_weight() -> None:
+    """Each node forms its own batches, and a batch charges nothing."""
+    assert [each.name for each in defined() if each.batch is not None and each.work] == []
 
 
 def test_each_command_is_measured() -> None:

@@ -20,7 +20,7 @@ class Session:
     def __init__(self, limits: Limits = DEFAULT_LIMITS) -> None:
         """`limits` are those of scripts."""
         self.machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
-        self.machine._execution.scripting.limits = limits
+        self.machine._executor.scripting.limits = limits
         self.index = 0
 
     def run(self, *words: str | bytes | int) -> object:

@@ -30,9 +30,9 @@ CHANGES = {
     "FLUSHALL": lambda ctx: ctx.clear(),
     "SWAPDB": lambda ctx: ctx.swap(0, 1),
     "setting": lambda ctx: ctx.data.settings.change("set-max-intset-entries", 1),
-    "script": lambda ctx: ctx.scripting.scripts.load(b"name", b"text", 1),
-    "user": lambda ctx: ctx.scripting.users.put(b"name", b"on", 1),
-    "RAFT.ONCE": lambda ctx: ctx.executed.add(b"client", 1, b"reply", 1),
+    "script": lambda ctx: ctx.keyspace.scripts.load(b"name", b"text", 1),
+    "user": lambda ctx: ctx.keyspace.users.put(b"name", b"on", 1),
+    "RAFT.ONCE": lambda ctx: ctx.keyspace.executed.add(b"client", 1, b"reply", 1),
 }
 
 
@@ -76,4 +76,4 @@ def test_a_read_between_the_writes_of_an_entry_cannot_write(machine):
 
 def test_nothing_can_write_between_runs(machine, change):
     with pytest.raises(ReadOnly):
-        change(machine._execution._context)
+        change(machine._executor.context)

@@ -7,7 +7,7 @@ import pytest
 from respraft.commands.functions import _encode, _Stored
 from respraft.engine import scripting
 from respraft.engine.acl import User
-from respraft.engine.scripting import WRITES
+from respraft.engine.outcomes import NeedsLog
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, FlatMap
 from tests.unit.engine.test_multi import NOON, Session
@@ -33,7 +33,7 @@ def _send(session: Session, *words: str) -> object:
     """Run a script as the server does: as a read if it has not written lately."""
     if session.machine.may_only_read([word.encode() for word in words]):
         reply = _read(session, *words)
-        if reply is not WRITES:
+        if not isinstance(reply, NeedsLog):
             return reply
     return session.run(*words)
 
@@ -72,10 +72,10 @@ def test_a_script_that_writes_in_one_of_ten_cases_does_so(session: Session, rout
         "pcall(redis.pcall, 'publish', 'channel', 'text')",
     ],
 )
-def test_a_guessed_read_goes_to_the_log_before_it_could_tell(session: Session, body: str) -> None:
+def test_a_speculative_script_goes_to_the_log_before_it_could_tell(session: Session, body: str) -> None:
     for _ in range(scripting.READS_MIN):
         session.run("EVAL", body, 0)
-    assert _read(session, "EVAL", body, "0") is WRITES
+    assert _read(session, "EVAL", body, "0") == NeedsLog([b"EVAL", body.encode(), b"0"])
 
 
 def test_a_script_with_a_seed_of_its_own_needs_no_log_entry(session: Session) -> None:

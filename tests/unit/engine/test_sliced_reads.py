@@ -8,10 +8,14 @@ from respraft.commands import sorted_set_ranges
 from respraft.commands.cluster import slot_of
 from respraft.commands.registry import lookup
 from respraft.engine import sliced_reads
-from respraft.engine.budget import ENTRY_READ_BYTES_MAX, READ_ELEMENT_BYTES
+from respraft.engine.budget import ENTRY_READ_BYTES_MAX
+from respraft.engine.costs import READ_ELEMENT_BYTES
+from respraft.engine.effects import KEY_READS
 from respraft.engine.multi import encode_transaction
+from respraft.engine.outcomes import KeysRead
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.columns import UNIFORM_MIN
+from respraft.replica.state_machine import ContinueLater
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -37,16 +41,19 @@ def write(machine: KeyspaceMachine, *commands: list[bytes]) -> None:
     machine.commit({})
 
 
-def turn(machine: KeyspaceMachine, *commands: list[bytes]) -> list[Reply]:
+def turn(machine: KeyspaceMachine, commands: list[list[bytes]]) -> list[Reply]:
+    """Run one turn, and return its replies. Replace an unfinished read, as the replica does."""
     replies = machine.read([(0, args) for args in commands], NOON, NOON)
-    assert replies is not None
+    if isinstance(replies[-1], ContinueLater):
+        later = replies.pop()
+        commands[len(replies)] = later.command
     return replies
 
 
 def read(machine: KeyspaceMachine, args: list[bytes]) -> tuple[int, bytes]:
     """Return how many turns a read needs, and its reply in RESP3."""
-    turns = 1
-    while not (replies := turn(machine, args)):
+    turns, commands = 1, [args]
+    while not (replies := turn(machine, commands)):
         turns += 1
     return turns, encode(replies[0], RESP3)
 
@@ -85,20 +92,20 @@ def test_long_reads_of_hashes_and_sets(machine: KeyspaceMachine) -> None:
 
 def test_other_reads_are_answered_before_a_long_one_ends(machine: KeyspaceMachine) -> None:
     long = [b"LRANGE", b"list", b"0", b"-1"]
-    assert turn(machine, [b"LLEN", b"list"], long, [b"LLEN", b"list"]) == [1000]
-    assert turn(machine, [b"LLEN", b"list"], long) == [1000]
+    assert turn(machine, [[b"LLEN", b"list"], long, [b"LLEN", b"list"]]) == [1000]
+    assert turn(machine, [[b"LLEN", b"list"], long]) == [1000]
 
 
 def test_a_read_begins_anew_when_its_key_changes(machine: KeyspaceMachine) -> None:
-    long = [b"LRANGE", b"list", b"0", b"-1"]
+    long = [[b"LRANGE", b"list", b"0", b"-1"]]
     for _ in range(5):
         assert turn(machine, long) == []
     write(machine, [b"SET", b"other", b"1"], [b"LPUSH", b"list", b"new"])
-    assert read(machine, long) == (11, encode([b"new", *NUMBERS], RESP3))
+    assert read(machine, long[0]) == (11, encode([b"new", *NUMBERS], RESP3))
 
 
 def test_a_read_ends_although_its_key_changes_all_the_time(machine: KeyspaceMachine) -> None:
-    long = [b"LRANGE", b"list", b"0", b"-1"]
+    long = [[b"LRANGE", b"list", b"0", b"-1"]]
     for _ in range(10):
         if replies := turn(machine, long):
             break
@@ -114,10 +121,10 @@ def test_a_long_read_between_the_writes_of_an_entry_ends_at_once(machine: Keyspa
 def test_a_long_read_in_a_transaction_or_a_script_ends_at_once(machine: KeyspaceMachine) -> None:
     long = [b"LRANGE", b"list", b"0", b"-1"]
     script = [b"EVAL_RO", b"return redis.call('LRANGE', 'list', 0, -1)", b"0"]
-    assert encode_all(turn(machine, encode_transaction([long, long], [0, 0])), RESP3) == encode(
+    assert encode_all(turn(machine, [encode_transaction([long, long], [0, 0])]), RESP3) == encode(
         [NUMBERS] * 2, RESP3
     )
-    assert encode_all(turn(machine, script), RESP3) == encode(NUMBERS, RESP3)
+    assert encode_all(turn(machine, [script]), RESP3) == encode(NUMBERS, RESP3)
 
 
 def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine) -> None:
@@ -130,19 +137,22 @@ def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine)
 
 def test_a_long_read_ends_although_other_clients_send_the_same_command(machine: KeyspaceMachine) -> None:
     commands = [[b"LRANGE", b"list", b"0", b"-1"] for _ in range(UNIFORM_MIN)]
-    *_, last = [turn(machine, *commands) for _ in range(10)]
+    *_, last = [turn(machine, commands) for _ in range(10)]
     assert encode_all(last, RESP3) == encode(NUMBERS, RESP3)
 
 
-def test_each_of_several_equal_scripts_is_known_to_have_read(machine: KeyspaceMachine) -> None:
+def test_the_outcome_of_a_script_says_on_request_whether_it_has_read_keys(machine: KeyspaceMachine) -> None:
     """Client-side caching asks this."""
-    commands = [
-        [b"EVAL_RO", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"] for _ in range(UNIFORM_MIN)
-    ]
-    turn(machine, *commands)
-    assert all(machine.has_read(-id(args)) for args in commands)
-    machine.apply(2, NOON, [], [], [(0, 0, args) for args in commands])
-    assert all(machine.has_read(-id(args)) for args in commands)
+    reader = [b"EVAL", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"]
+    commands = [*[reader] * UNIFORM_MIN, [b"EVAL", b"return 7", b"1", b"list"]]
+    assert machine.apply(2, NOON, commands, [], []) == [*[1000] * UNIFORM_MIN, 7]
+    checksum = machine.checksum([1000], 0)
+    machine.want_effects(KEY_READS)
+    expected = [*[KeysRead(1000)] * UNIFORM_MIN, 7]
+    assert machine.apply(3, NOON, commands, [], [(0, 0, args) for args in commands]) == expected * 2
+    assert machine.checksum([KeysRead(1000)], 0) == checksum
+    machine.commit({})
+    assert turn(machine, commands) == expected
 
 
 def test_reads_between_the_writes_of_an_entry_share_a_limit(machine: KeyspaceMachine) -> None:
@@ -151,10 +161,8 @@ def test_reads_between_the_writes_of_an_entry_share_a_limit(machine: KeyspaceMac
     assert str(last).startswith("BUSY the reads in this pipeline are too long together")
 
 
-def test_a_read_whose_client_has_gone_is_forgotten(machine: KeyspaceMachine) -> None:
-    turn(machine, [b"LRANGE", b"list", b"0", b"-1"])
-    reads = machine._execution._long_reads
-    assert len(reads) == 1
-    for _ in range(sliced_reads.IDLE_TURNS_MAX + 1):
-        turn(machine, [b"LLEN", b"list"])
-    assert not reads
+def test_a_read_whose_last_outcome_was_dropped_begins_anew(machine: KeyspaceMachine) -> None:
+    """The replica drops a turn if one of its reads needs a log entry."""
+    write(machine, *[[b"SET", b"{tag}" + number, b"v"] for number in NUMBERS[:150]])
+    commands = [[b"CLUSTER", b"COUNTKEYSINSLOT", b"%d" % slot_of(b"tag")]]
+    assert [turn(machine, commands) for _ in range(4)] == [[], [150], [], [150]]

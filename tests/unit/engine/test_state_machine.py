@@ -9,7 +9,7 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.acl_users import AS
-from respraft.engine.budget import COMMAND_BYTES_MAX, READ_BYTES_MAX, READ_WORK_MAX, WRITE_WORK_MAX
+from respraft.engine.budget import COMMAND_BYTES_MAX, READ_WORK_MAX, TURN_BYTES_MAX, WRITE_WORK_MAX
 from respraft.engine.context import Context
 from respraft.engine.definition import ALL, FIRST, Definition, Kind
 from respraft.engine.state_machine import (
@@ -485,11 +485,11 @@ def test_reads_of_an_entry_do_not_count_against_its_writes(node: Node) -> None:
 
 
 def test_replies_end_where_a_turn_has_enough(node: Node) -> None:
-    node.run(f"SETRANGE k {READ_BYTES_MAX // 3} x", "SET small v")
+    node.run(f"SETRANGE k {TURN_BYTES_MAX // 3} x", "SET small v")
     replies = node.read(*["GET k", "GET small"] * 10)
     assert replies is not None and len(replies) == 5
-    node.run(f"SETRANGE longer {READ_BYTES_MAX} x")
-    assert node.read("GETRANGE longer 1 -1", "GET small") == [bytes(READ_BYTES_MAX - 1) + b"x"]
+    node.run(f"SETRANGE longer {TURN_BYTES_MAX} x")
+    assert node.read("GETRANGE longer 1 -1", "GET small") == [bytes(TURN_BYTES_MAX - 1) + b"x"]
 
 
 def test_work_is_bounded_and_a_command_past_it_changes_nothing(store: StateStore) -> None:

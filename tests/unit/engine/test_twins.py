@@ -7,9 +7,8 @@ import random
 
 import pytest
 
-from respraft.commands import list_handoff
 from respraft.commands.registry import lookup
-from respraft.engine import context, executor
+from respraft.engine import budget as limits
 from respraft.engine.batch import by_columns
 from respraft.engine.definition import Kind
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
@@ -64,7 +63,7 @@ def draw_one(rng):
 
 
 def draw_alike(rng):
-    """Return neighbours that can run together, or pass an element on."""
+    """Return calls that form a batch, or pushes with their pops."""
     if rng.random() < 0.3:
         key = rng.choice([b"queue", b"list1"])
         return [[b"RPUSH", key, b"x" * rng.choice([1, 3000])], [b"BLPOP", key, b"0"]] * rng.randint(1, 5)
@@ -114,8 +113,7 @@ class Twin:
             commands = by_columns(commands) if rng.random() < 0.5 else commands
         replies = machine.apply(index, time_ms, commands, [database] * len(commands), reads)
         of_reads = {place + before for before, (place, _, _) in enumerate(reads)}
-        ctx = machine._execution._context
-        charges = ctx.entry_work_left, ctx.entry_bytes_left, machine._keyspace.written_bytes
+        charges = machine._executor.budget.entry_left(), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         machine.commit({})
         machine._keyspace.check_tally()
@@ -137,11 +135,9 @@ class Twin:
 def run_twins(seed, patch):
     rng = random.Random(seed)
     for module, name, value in (
-        (context, "COMMAND_BYTES_MAX", command_bytes := rng.choice([60_000, 1 << 20])),
-        (executor, "COMMAND_BYTES_MAX", command_bytes),
-        (executor, "ENTRY_BYTES_MAX", entry_bytes := rng.choice([150_000, 1 << 20])),
-        (list_handoff, "ENTRY_BYTES_MAX", entry_bytes),
-        (executor, "ENTRY_WORK_MAX", rng.choice([300, 100_000])),
+        (limits, "COMMAND_BYTES_MAX", rng.choice([60_000, 1 << 20])),
+        (limits, "ENTRY_BYTES_MAX", rng.choice([150_000, 1 << 20])),
+        (limits, "ENTRY_WORK_MAX", rng.choice([300, 100_000])),
         (budget, "LARGE_ROW_BYTES", 3000),
         (rows, "LARGE_ROW_BYTES", 3000),
         (rows, "SMALL_ROW_BYTES", rng.choice([0, 256])),

@@ -53,7 +53,7 @@ def _run_others(session: Session, number: int) -> None:
 def _restart(session: Session, store: MemoryStateStore) -> None:
     session.machine.flush()
     session.machine = KeyspaceMachine(store, lookup=lookup)
-    session.machine._execution.scripting.limits = LIMITS
+    session.machine._executor.scripting.limits = LIMITS
 
 
 def _restore(session: Session, other: Session, store: MemoryStateStore, number: int) -> None:
@@ -62,7 +62,7 @@ def _restore(session: Session, other: Session, store: MemoryStateStore, number: 
     path = Path(f"snapshot-{number}")
     store.checkpoint(path)
     session.machine.restore(MemoryStateStore.loaded(store.checkpoints[path]))
-    session.machine._execution.scripting.limits = LIMITS
+    session.machine._executor.scripting.limits = LIMITS
 
 
 def test_the_same_scripts_give_the_same_state_on_nodes_with_different_histories() -> None:

@@ -1,7 +1,7 @@
 """Reads: their order among writes, and when a node can answer them."""
 
 from respraft.config import TICK_MS
-from respraft.engine.budget import READ_BYTES_MAX
+from respraft.engine.budget import TURN_BYTES_MAX
 from respraft.raft.message import HeartbeatRequest, HeartbeatResponse, ReadIndexRequest, ReadIndexResponse
 from respraft.replica.answer import Refusal
 from respraft.resp.replies import OK
@@ -230,7 +230,7 @@ def test_commands_run_in_the_database_of_their_client() -> None:
 def test_reads_that_are_too_much_for_one_turn_continue_in_the_next() -> None:
     cluster = Cluster()
     leader = cluster.leader()
-    cluster.ask(leader.id, f"SETRANGE big {READ_BYTES_MAX // 2 - 2000} x", "SET small v")
+    cluster.ask(leader.id, f"SETRANGE big {TURN_BYTES_MAX // 2 - 2000} x", "SET small v")
     for client in range(8):
         cluster.submit(leader.id, client, ["GET big", "GET small", "GET big"])
     cluster.settle()
@@ -243,7 +243,7 @@ def test_reads_that_are_too_much_for_one_turn_continue_in_the_next() -> None:
 def test_small_reads_do_not_wait_for_large_ones() -> None:
     cluster = Cluster()
     leader = cluster.leader()
-    cluster.ask(leader.id, f"SETRANGE big {READ_BYTES_MAX} x", "SET small v")
+    cluster.ask(leader.id, f"SETRANGE big {TURN_BYTES_MAX} x", "SET small v")
     for client in range(20):
         cluster.submit(leader.id, client, ["GET big"] * 2)
     cluster.submit(leader.id, "modest", ["GET small"])
@@ -255,7 +255,7 @@ def test_small_reads_do_not_wait_for_large_ones() -> None:
 def test_reads_of_a_disconnected_client_do_not_run() -> None:
     cluster = Cluster(1)
     node = cluster.leader()
-    cluster.ask(1, f"SETRANGE big {READ_BYTES_MAX} x")
+    cluster.ask(1, f"SETRANGE big {TURN_BYTES_MAX} x")
     for client in range(4):
         cluster.submit(1, client, ["GET big"])
     cluster.turn(node)

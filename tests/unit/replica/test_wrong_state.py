@@ -1,6 +1,6 @@
 """A node whose state differs from that of the others: it serves nobody, and goes over to another state."""
 
-from respraft.engine.budget import READ_BYTES_MAX
+from respraft.engine.budget import TURN_BYTES_MAX
 from respraft.keyspace.record import RECORDS
 from respraft.raft.message import Index
 from respraft.replica.answer import Refusal
@@ -111,7 +111,7 @@ def test_all_nodes_compare_their_states_after_the_same_entry() -> None:
 def test_reads_that_wait_for_the_next_turn_are_refused_and_cause_no_more_turns() -> None:
     cluster = Cluster()
     node = cluster.leader()
-    cluster.ask(node.id, f"SET key {'x' * READ_BYTES_MAX}")
+    cluster.ask(node.id, f"SET key {'x' * TURN_BYTES_MAX}")
     cluster.ask(node.id, "GET other")  # Stale reads can run at once after this.
     for client in ("first", "second"):
         group = CommandGroup(client, 0, [], [(0, [b"GET", b"key"])], 100, stale=True)

@@ -225,7 +225,7 @@ def test_a_script_that_writes_something_else_differs_although_its_reply_is_the_s
 
 def test_a_script_that_runs_again_on_one_node_has_the_same_fingerprint():
     cluster = cluster_of()
-    cluster.nodes[2].machine._execution.scripting.limits = Limits(first_try_bytes=2 << 20)
+    cluster.nodes[2].machine._executor.scripting.limits = Limits(first_try_bytes=2 << 20)
     script = b"redis.call('INCR', 'n') return #string.rep('x', 3000000)"
     assert ask(cluster, 1, [b"EVAL", script, b"0"]) == [3_000_000]
     assert len(set(newest(cluster))) == 1

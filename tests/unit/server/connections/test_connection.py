@@ -12,7 +12,7 @@ from respraft.engine.acl import User
 from respraft.engine.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
-from respraft.engine.scripting import WRITES
+from respraft.engine.outcomes import NeedsLog
 from respraft.engine.table import CommandTable
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.columns import UNIFORM_MIN
@@ -260,7 +260,7 @@ def test_a_script_that_may_only_read_runs_as_a_read_and_again_as_a_write_if_it_w
     peer.send("EVALSHA sha 0")
     assert owner.groups == [([], [(0, script)])]
     owner.readers.clear()
-    peer.answer(WRITES)
+    peer.answer(NeedsLog(script))
     assert owner.groups[1:] == [([script], [])]
     assert peer.take() == b""
     peer.answer(7)

@@ -1,0 +1,60 @@
+"""Charges that several commands share. `costs.py` has their weights."""
+
+from respraft.engine.context import Context
+from respraft.engine.costs import (
+    CODE_BYTES_PER_ELEMENT,
+    CODE_ELEMENTS_MAX,
+    DRAW_ELEMENTS,
+    FIRST_DRAW_ELEMENTS,
+    NEXT_DRAW_ELEMENTS,
+    NODE_ELEMENTS,
+    PACKED_PER_ELEMENT,
+    POPPED_ELEMENTS,
+    RANK_ELEMENTS,
+)
+from respraft.keyspace.collection import Value
+from respraft.keyspace.streams import Stream
+
+
+def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
+    """Charge the work for reading some elements of a collection, one behind the other."""
+    is_packed = not found.collection and ctx.compat.charges_weights
+    ctx.spend(number // PACKED_PER_ELEMENT if is_packed else number)
+
+
+def spend_on_ranks(ctx: Context, found: Value, number: int) -> None:
+    """Charge the work for finding some ranks in a sorted set."""
+    if found.collection:
+        ctx.budget.spend_more(number * RANK_ELEMENTS)
+
+
+def spend_on_nodes(ctx: Context, stream: Stream, number: int) -> None:
+    """Charge the work for finding some nodes of a stream."""
+    if stream.nodes > 1:
+        ctx.budget.spend_more(number * NODE_ELEMENTS)
+
+
+def spend_on_pops(ctx: Context, changed: Value, count: int) -> None:
+    """Charge the work for removing members, besides one element for each."""
+    if changed.collection:
+        ctx.budget.spend_more(count * POPPED_ELEMENTS)
+
+
+def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
+    """Charge the work for drawing `count` of `size` elements."""
+    has_rows = bool(found.collection)
+    ctx.spend(work_of_draws(count, size, has_rows=has_rows))
+    if has_rows:
+        ctx.budget.spend_more(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size))
+
+
+def spend_on_code(ctx: Context, code: bytes) -> None:
+    """Charge the work for compiling a script or a library."""
+    ctx.spend(min(len(code) // CODE_BYTES_PER_ELEMENT, CODE_ELEMENTS_MAX))
+
+
+def work_of_draws(count: int, size: int, *, has_rows: bool) -> int:
+    """Return how many elements a command counts for that draws `count` of `size` elements."""
+    if count < 0 or not has_rows:
+        return -count * (DRAW_ELEMENTS if has_rows else 1) if count < 0 else min(count, size)
+    return min(count * DRAW_ELEMENTS, size)
