@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 
 import hiredis
 
-from respraft.engine.outcomes import replies_of
+from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
@@ -103,7 +103,7 @@ def as_sent(reply: Any) -> Any:
 
 def encoded(replies: Sequence[Any]) -> list[bytes]:
     """Return replies as a RESP3 client gets them."""
-    result = [encode(reply, RESP3) for reply in replies]
+    result = [b"needs the log" if isinstance(each, NeedsLog) else encode(each, RESP3) for each in replies]
     for reply in result:
         assert INTERNAL_ERROR not in reply, f"a command has failed: {reply[:300]!r}"
     return result
