@@ -19,7 +19,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.resp.errors import ReplyError
 
 AS: Final = b"AS"
-"""First word of a command that names its user. What a client sends under this name never gets into a
+"""First argument of a command that names its user. What a client sends under this name never gets into a
 batch."""
 
 DEFAULT: Final = b"default"
@@ -99,13 +99,13 @@ def _is_unchecked(default: User) -> bool:
     """Tell whether the commands of the user `default` run without a check when they are applied.
 
     If its rules are unreadable, older releases execute and acknowledge the writes of open connections. These
-    must replay. So only the client's node checks them (`Accounts`).
+    must replay. So only the client's node checks them (`server/clients/auth.py`).
     """
     return default.may_do_all or default.stops_older_nodes
 
 
 def attributed(user: User, definition: Definition, args: Args) -> Args:
-    """Return a command of a user as it goes into a batch, or to the machine.
+    """Return a command of a user as it goes into a batch, or to the state machine.
 
     Reads need no name: they run on the client's own node, which checks them. But a script may run any
     command.
@@ -114,7 +114,7 @@ def attributed(user: User, definition: Definition, args: Args) -> Args:
 
 
 def all_attributed(user: User, commands: list[Args]) -> list[Args]:
-    """Return the commands of a transaction as they go into a batch, or to the machine.
+    """Return the commands of a transaction as they go into a batch, or to the state machine.
 
     The rules may have changed since the client has sent them. So reads are checked again, too.
     """

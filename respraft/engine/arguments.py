@@ -1,4 +1,4 @@
-"""Arguments that commands of several families have in common."""
+"""Arguments that commands of several groups have in common."""
 
 from respraft.engine.numbers import parse_int32, parse_int64
 from respraft.keyspace.record import DATABASES

@@ -39,7 +39,7 @@ class Calls:
         """Whose ACL rules hold for each command; None if there are none to check. Empty: None for all."""
         self._commands: Final = commands
         self._rows: list[Args] = []
-        self._ends = [0] * len(definitions)  # For each command: the position behind its batch, or 0.
+        self._ends = [0] * len(definitions)  # For each command: the position after its batch, or 0.
         self._single_until = 0
 
     def rows(self) -> list[Args]:
@@ -76,7 +76,7 @@ class Calls:
                 start = position
 
     def batch_end(self, position: int, end: int) -> int:
-        """Return the position behind the batch of a command, but at most `end`. 0: it is in none."""
+        """Return the position after the batch of a command, but at most `end`. 0: it is in none."""
         return 0 if position < self._single_until else min(self._ends[position], end)
 
     def dissolve_batch(self, end: int) -> None:

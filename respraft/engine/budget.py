@@ -3,7 +3,7 @@
 Commands run on the event loop, so heartbeats and other clients wait for them. There are three scopes:
 
     scope                             at its limit
-    a log entry, or a turn of reads   it ends behind the present command. The others run later
+    a log entry, or a turn of reads   it ends after the present command. The others run later
     a client's command                it fails, and all its changes are undone
     a nested command                  it has no limit of its own, and charges the client's command
 
@@ -55,7 +55,7 @@ every node for minutes, and again at each restart."""
 
 ENTRY_READ_BYTES_MAX: Final = 64 << 20
 """Bytes of records that the reads between the writes of an entry may look at: 0.2 s on one node. They cannot
-run later, because they must not see the writes behind them."""
+run later, because they must not see the writes after them."""
 
 ENTRY_READ_WORK_MAX: Final = 20 * WRITE_WORK_MAX
 """What the scripts among these reads may compute, in elements: 4 s on one node at worst. A batch of 4,096

@@ -17,7 +17,7 @@ from respraft.keyspace.streams import Stream
 
 
 def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
-    """Charge the work for reading some elements of a collection, one behind the other."""
+    """Charge the work for reading some elements of a collection, in order."""
     is_packed = not found.collection and ctx.compat.charges_weights
     ctx.spend(number // PACKED_PER_ELEMENT if is_packed else number)
 

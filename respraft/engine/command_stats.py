@@ -1,9 +1,9 @@
 """Measures commands: how often they run, how long they take, and which ones are slow.
 
-The clock is read twice for each call of the machine, and not for each command. The commands of one call share
-its time, and so do the commands of a transaction. If a call was slow, the command that did the most work in
-it counts as the slow one (`heavy`). So a command that runs alone, as on a node with little load, is measured
-exactly.
+The clock is read twice for each call of the state machine, and not for each command. The commands of one call
+share its time, and so do the commands of a transaction. If a call was slow, the command that did the most
+work in it counts as the slow one (`heavy`). So a command that runs alone, as on a node with little load, is
+measured exactly.
 
 The time of a command is the time that it keeps this node busy, without waiting for other nodes. A write runs
 on every node, so every node counts it. The commands of a script are counted, and their time belongs to the
@@ -106,7 +106,7 @@ class Meter:
         self._usage: dict[bytes, Usage] = {}
 
     def count(self, commands: Sequence[Args], start_s: float) -> None:
-        """Count the commands of a call of the machine that began at `start_s`."""
+        """Count the commands of a call of the state machine that began at `start_s`."""
         number = len(commands)
         if not number:
             return
@@ -181,10 +181,10 @@ class Meter:
             for args in ran[-SLOW_MAX:]:
                 self.on_slow(original(args), round(each_us))
             return
-        guilty = commands if len(commands) == 1 else self.heavy
-        if not guilty and any(name.upper() in _SCRIPTS for name in _names_of(commands)):
-            guilty = [args for args in commands if original(args)[0].upper() in _SCRIPTS]
-        for args in guilty[:1]:
+        suspects = commands if len(commands) == 1 else self.heavy
+        if not suspects and any(name.upper() in _SCRIPTS for name in _names_of(commands)):
+            suspects = [args for args in commands if original(args)[0].upper() in _SCRIPTS]
+        for args in suspects[:1]:
             self.on_slow(original(args), round(took_us))
 
 

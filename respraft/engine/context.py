@@ -251,7 +251,7 @@ class Context:
 
         Args:
             key: A missing key is an empty string.
-            offset: Where the part begins. Zero bytes fill a gap behind the old end. None: at the old end.
+            offset: Where the part begins. Zero bytes fill a gap after the old end. None: at the old end.
             part: At least one byte.
             length_max: Of the string.
 

@@ -24,14 +24,14 @@ from respraft.resp.errors import ReplyError, too_many_arguments, wrong_arity
 from respraft.resp.replies import Reply
 
 Args: TypeAlias = list[bytes]
-"""The words of a command as the client sent them. The first word is the command's name."""
+"""The arguments of a command as the client sent them. args[0] is the command's name."""
 
 CommandFunction: TypeAlias = Callable[[Context, Args], Reply]
 """Does the work of a command. To refuse the command it raises ReplyError, and has then changed nothing."""
 
 BatchFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
-"""Runs many calls of a command at once. All calls have the same number of words, and their first argument is
-their only key.
+"""Runs many calls of a command at once. All calls have the same number of arguments, and their first argument
+is their only key.
 
 It gets the first arguments of all calls, their second arguments, and so on. It returns replies to the first
 calls, to as many as it has run. The command's function runs the other calls, and all calls if they are few.
@@ -129,14 +129,14 @@ class Pushes(NamedTuple):
 
 
 MoreKeys: TypeAlias = Callable[[Args], list[bytes]]
-"""Finds keys among the words of a command. It must not raise an exception, whatever the words are."""
+"""Finds keys among the arguments of a command. It must not raise an exception, whatever the arguments are."""
 
 COUNT_DIGITS: Final = 10
 """A number of keys has fewer digits."""
 
 
 def counted(position: int) -> MoreKeys:
-    """Return a function that finds keys behind their number: ZUNION numkeys key [key ...].
+    """Return a function that finds keys after their number: ZUNION numkeys key [key ...].
 
     Args:
         position: Of the number.
@@ -167,7 +167,7 @@ class Definition:
     name: bytes
     """Upper-case: `GET`, `CLIENT|KILL`."""
     arity: int
-    """Number of words, the name included. Negative: the least number."""
+    """Number of arguments, the name included. Negative: the least number."""
     kind: Kind
     function: Callable[..., Any] | None = None
     """None if the command exists only through its subcommands."""
@@ -184,15 +184,15 @@ class Definition:
     work: int = 0
     """See `work_of`."""
     work_each: int = 0
-    """What each word beyond the least number adds to it."""
+    """What each argument beyond the least number adds to it."""
     documentation: Mapping[str, Any] | None = None
     """See `command`."""
     differs: bool = False
     """See `command`."""
-    counts_words: bool = False
-    """The function checks the number of words itself. EXEC does this, to end its transaction."""
+    checks_arity: bool = False
+    """The function checks the number of arguments itself. EXEC does this, to end its transaction."""
     subcommands: Mapping[bytes, "Definition"] = field(default_factory=dict)
-    """By their second word, upper-case."""
+    """By their first argument, upper-case."""
     args_min: int = field(init=False)
     args_max: int = field(init=False)
 
@@ -201,7 +201,7 @@ class Definition:
         step = max(1, self.keys.step)
         most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step
         if self.arity > 0:
-            most = sys.maxsize if self.counts_words else self.arity
+            most = sys.maxsize if self.checks_arity else self.arity
         object.__setattr__(self, "args_max", most)
 
     @property
@@ -216,15 +216,15 @@ class Definition:
         """
         return self.work + self.work_each * (len(args) - self.args_min)
 
-    def refuse_length(self, words: int) -> ReplyError:
-        """Return the error for a command that has too few or too many words."""
-        if self.arity < 0 and words > self.args_max:
+    def refuse_length(self, count: int) -> ReplyError:
+        """Return the error for a command that has too few or too many arguments."""
+        if self.arity < 0 and count > self.args_max:
             return too_many_arguments(self.full_name, self.args_max - 1)
         return wrong_arity(self.full_name)
 
 
 def keys_of(definition: Definition, args: Args) -> list[bytes]:
-    """Return the keys among the words of a command. Their number has been checked."""
+    """Return the keys among the arguments of a command. Their number has been checked."""
     first, last, step = definition.keys
     keys = args[first : len(args) + last + 1 if last < 0 else last + 1 : step] if step else []
     return keys if definition.more_keys is None else keys + definition.more_keys(args)
@@ -245,19 +245,19 @@ def command(
     batch: BatchFunction | None = None,
     waits: Waits | None = None,
     pushes: Pushes | None = None,
-    counts_words: bool = False,
+    checks_arity: bool = False,
     documentation: Mapping[str, Any] | None = None,
     differs: bool = False,
 ) -> Callable[[Function], Function]:
     """Define the command whose work the decorated function does. One function may have several names.
 
-    The function takes a Context and the words of the command, and returns the reply. Functions of local
-    commands take ServerView, ClientView and the words. Either may raise ReplyError, and has then changed
+    The function takes a Context and the arguments of the command, and returns the reply. Functions of local
+    commands take the server, the client and the arguments. Either may raise ReplyError, and has then changed
     nothing.
 
     Args:
         name: Upper-case: `GET`, `CLIENT|KILL`.
-        arity: Number of words, the name included. Negative: the least number.
+        arity: Number of arguments, the name included. Negative: the least number.
         flags: Redis's flags for the command.
         keys: Which arguments are keys.
         more_keys: Returns the keys whose positions depend on the arguments: see `counted`.
@@ -266,11 +266,11 @@ def command(
         level: Feature level of the cluster from which the command may be used.
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it has a
             batch function. `python -m tests.overload.costly` measures whether it is enough.
-        work_each: What each word beyond the least number adds to it.
+        work_each: What each argument beyond the least number adds to it.
         batch: Runs many calls of the command at once: see `BatchFunction`.
         waits: For commands that wait for a key.
         pushes: For commands that add elements for which blocked clients wait.
-        counts_words: The function refuses a wrong number of words.
+        checks_arity: The function refuses a wrong number of arguments.
         documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).
         differs: Redis's summary would mislead. docs/commands.md prints the function's docstring in its place,
             so write that for users. COMMAND DOCS keeps the summary.
@@ -291,7 +291,7 @@ def command(
             keys=keys,
             more_keys=more_keys,
             elements_max=elements_max,
-            counts_words=counts_words,
+            checks_arity=checks_arity,
             level=level,
             work=work,
             work_each=work_each,

@@ -1,10 +1,10 @@
-"""Nodes whose disk is nearly full: until they have room again, no node executes commands that add data.
+"""While the disk of any node is nearly full, no node executes commands that add data.
 
-Every node executes every write, so one full disk would end that node. A node with little room says so in the
-log, again and again (`server/stats/disk.py`). Then all nodes refuse the same commands: those with the flag
-DENY_OOM, as Redis does without memory. Commands that read or delete go on.
+Every node executes every write, so one full disk would stop that node. A node with little free space reports
+this through the log, repeatedly (`server/stats/disk.py`). Then all nodes refuse the same commands: those with
+the flag DENY_OOM, as Redis does at `maxmemory`. Reads and deletions go on.
 
-A warning lasts for some time of the log. So it ends by itself if the node has room again, or is gone.
+A report expires by the log's time. So the refusals also end if that node is gone.
 """
 
 from typing import Final
@@ -23,11 +23,11 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 
 LASTS_MS: Final = 60_000
-"""How long a warning lasts."""
+"""How long a report lasts."""
 
 
 def full_node(shortages: SystemTable, log_time_ms: int) -> bytes | None:
-    """Return a node that has little room now, or None."""
+    """Return a node whose disk is nearly full, or None."""
     for node in shortages.names():
         until_ms = shortages.get(node)
         if until_ms is not None and int(until_ms) > log_time_ms:
@@ -36,7 +36,7 @@ def full_node(shortages: SystemTable, log_time_ms: int) -> bytes | None:
 
 
 def adds_data(definition: Definition) -> bool:
-    """Tell whether a command is refused during a shortage. Those that call others are not: the others are."""
+    """Tell whether a full disk refuses a command. Scripts and wrappers run; their commands are refused."""
     return definition.flags & (DENY_OOM | CALLS) == DENY_OOM
 
 
@@ -53,7 +53,7 @@ NO_ROOM: Final = Definition(
     name=b"SHORTAGE",
     arity=-1,
     kind=Kind.WRITE,
-    flags=NO_AUTH,  # Who is not allowed to run the command gets the same reply.
+    flags=NO_AUTH,  # A user who may not run the command gets the same reply.
     function=_refuse,
     documentation={"summary": "Refuse", "group": "raft"},
 )

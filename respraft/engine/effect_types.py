@@ -11,7 +11,7 @@ class KeyEffect(msgspec.Struct, frozen=True, gc=False):
     kind: int
     """One of the constants of `effects.py`."""
     event: str
-    """What has happened, in Redis's word: "set", "del", "expired"."""
+    """What has happened, as Redis names it: "set", "del", "expired"."""
     key: bytes
     """Empty for DATABASE_CHANGED."""
     database: int

@@ -1,8 +1,9 @@
 """Effects: what applying a command tells the world outside of the keyspace.
 
 A command function calls `Context.notify` for each key to which something has happened. Every node then has
-the same effects in the order of the log. Its server layer makes key events of them, and wakes clients that
-wait for a key. Effects never influence the state, so a node collects only the effects that it needs.
+the same effects in the order of the log. Its server layer makes keyspace notifications of them, and wakes
+clients that wait for a key. Effects never influence the state, so a node collects only the effects that it
+needs.
 """
 
 from collections.abc import Callable
@@ -20,9 +21,9 @@ HASH_EVENT: Final = 1 << 4
 SORTED_SET_EVENT: Final = 1 << 5
 STREAM_EVENT: Final = 1 << 6
 EXPIRED_EVENT: Final = 1 << 7
-"""A key was deleted because its deadline has passed."""
+"""A key was deleted because its expire time has passed."""
 DATABASE_CHANGED: Final = 1 << 8
-"""All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no key event for that."""
+"""All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no notification for that."""
 
 ALL_EFFECTS: Final = (1 << 9) - 1
 """All that can happen to keys."""
@@ -37,7 +38,7 @@ SETTINGS_CHANGED: Final = 1 << 11
 """A replicated setting has another value."""
 
 USERS_CHANGED: Final = 1 << 12
-"""Access rules have changed."""
+"""ACL rules have changed."""
 
 NEW_EVENT: Final = 1 << 13
 """A key was created. Another effect follows that says how."""

@@ -220,7 +220,7 @@ class Executor:
     # The next commands of a list.
 
     def _call_next(self, calls: Calls, start: int, end: int, caller: Caller, outcomes: list[Outcome]) -> int:
-        """Run the command at `start`, or a batch that begins there. Return the position behind what has run.
+        """Run the command at `start`, or a batch that begins there. Return the position after what has run.
 
         Args:
             calls: The commands.
@@ -316,7 +316,7 @@ class Executor:
         """Run some writes of an entry, whose first write has this revision.
 
         Returns:
-            The position behind the last write that has run: less than `end` if the entry ends early.
+            The position after the last write that has run: less than `end` if the entry ends early.
         """
         context, position = self.context, start
         context.allow_writes(allowed=True)

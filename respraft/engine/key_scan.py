@@ -8,7 +8,7 @@ from respraft.engine.context import Context, ExpiryAhead
 from respraft.keyspace.record import PLACE_BYTES, PLACES, place_of, place_start
 
 RANDOM_KEYS: Final = 16
-"""`random_key` draws from so many keys behind a random place, because distances between places differ."""
+"""`random_key` draws from so many keys after a random place, because distances between places differ."""
 
 
 def all_keys(ctx: Context) -> Iterator[bytes]:

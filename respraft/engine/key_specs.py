@@ -1,9 +1,9 @@
-"""What a command does with each of its keys: for access rules, and for COMMAND GETKEYSANDFLAGS.
+"""What a command does with each of its keys: for ACL rules, and for COMMAND GETKEYSANDFLAGS.
 
 Redis publishes this as key specifications (`documentation.py`): where the keys are, and flags such as `RO`,
 `access` or `update`. For a few commands the flags depend on the options. These have a function here.
 
-Access rules must not miss a key. So a key that only the command's own definition finds counts as well, with
+ACL rules must not miss a key. So a key that only the command's own definition finds counts as well, with
 all flags.
 """
 
@@ -19,10 +19,10 @@ _READ: Final = ("RO", "access")
 _UPDATE: Final = ("OW", "update")
 _READ_UPDATE: Final = ("RW", "access", "update")
 
-_SORT_WORDS: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
-"""How many words follow an option of SORT."""
+_SORT_ARGUMENTS: Final = {b"LIMIT": 2, b"GET": 1, b"BY": 1}
+"""How many arguments follow an option of SORT."""
 
-_BITFIELD_WORDS: Final = {b"GET": 2, b"OVERFLOW": 1}
+_BITFIELD_ARGUMENTS: Final = {b"GET": 2, b"OVERFLOW": 1}
 """The same for those operations of BITFIELD that change nothing."""
 
 
@@ -45,7 +45,7 @@ class KeyUse(NamedTuple):
 
 
 def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
-    """Return the keys of a command, whose number of words has been checked."""
+    """Return the keys of a command, whose number of arguments has been checked."""
     special = _SPECIAL.get(definition.name)
     if special is not None:
         return special(args)
@@ -99,10 +99,10 @@ def _of_set(args: Args) -> list[KeyUse]:
 def _of_bitfield(args: Args) -> list[KeyUse]:
     position = 2
     while position < len(args):
-        words = _BITFIELD_WORDS.get(args[position].upper())
-        if words is None:
+        count = _BITFIELD_ARGUMENTS.get(args[position].upper())
+        if count is None:
             return [KeyUse(args[1], _READ_UPDATE)]
-        position += words + 1
+        position += count + 1
     return [KeyUse(args[1], _READ)]
 
 
@@ -113,7 +113,7 @@ def _of_sort(args: Args) -> list[KeyUse]:
         option = args[position].upper()
         if option == b"STORE":
             uses[1:] = [KeyUse(args[position + 1], _UPDATE)]  # The last one counts.
-        position += _SORT_WORDS.get(option, 0) + 1
+        position += _SORT_ARGUMENTS.get(option, 0) + 1
     return uses
 
 

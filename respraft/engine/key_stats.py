@@ -1,4 +1,5 @@
-"""Notes the large collections that commands use. `monitoring/large_keys.py` shows them to operators.
+"""Statistics on the keys that commands use: hits and misses for INFO, and large collections for
+`monitoring/large_keys.py`.
 
 A small collection is stored in the record of its key, and is never looked at. This module looks at each other
 collection about once a second, when a command uses it.
@@ -55,12 +56,9 @@ class LargeCollections:
         return used
 
 
-# Counts the keys that reads have found or not, for INFO.
-
-
 class Lookups:
-    """Writes count nothing. But they look for keys with the same functions, so `found` and `missing` have
-    theirs, too. `begin` and `end` enclose the reads."""
+    """Keyspace hits and misses. Only reads count, so `begin` and `end` enclose them: writes look for keys
+    with the same functions."""
 
     def __init__(self) -> None:
         self.hits = 0

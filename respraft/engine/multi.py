@@ -13,7 +13,7 @@ from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import Args
 
 NAME: Final = b"EXEC"
-"""First word of a transaction in a batch. What a client sends under this name never gets into a batch."""
+"""The name of a transaction in a batch. What a client sends under this name never gets into a batch."""
 
 COMMANDS_MAX: Final = 100_000
 """Commands of one transaction: they take 0.2 s on every node."""

@@ -4,7 +4,7 @@ Integers have 64 bits and a sign. Each integer has one spelling: no plus, no lea
 
 Floats are C's `long double` on x86, with 64 bits of mantissa. Python has no such type, and its own floats
 would give other digits than Redis (`0.1` + `0.2`). So a long double is an exact `Fraction` here, which is
-rounded to 64 bits after each step. The result is the same on every machine.
+rounded to 64 bits after each step. The result is the same on every host.
 
 The functions check the length of a client's text before they work on it.
 """

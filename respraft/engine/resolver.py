@@ -95,7 +95,7 @@ class Resolver:
         return [self.definition(args) for args in commands]
 
     def _without_unlimited_user(self, commands: Columns) -> Columns | None:
-        """Return the commands behind `AS user` if they are uniform, and that one user may do everything."""
+        """Return the commands after `AS user` if they are uniform, and that one user may do everything."""
         if len(commands.arguments) < 3:
             return None
         users, names, *arguments = commands.arguments

@@ -58,7 +58,7 @@ class KeyspaceMachine:
         """Start from what the store holds.
 
         Args:
-            store: Belongs to the machine from now on. The caller closes it.
+            store: Belongs to the state machine from now on. The caller closes it.
             lookup: The command table. Names come as clients spelled them.
             replay: Needed if the log can have entries of the first release.
             rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
@@ -79,7 +79,7 @@ class KeyspaceMachine:
         self._receivers: Callable[[int, bytes], int] = no_receivers
         self._show: Callable[[int, list[bytes]], None] | None = None  # Gets the commands of scripts.
         self.expired_keys = 0
-        """How many keys have gone, or lost fields, because of their deadlines."""
+        """How many keys have gone, or lost fields, because of their TTLs."""
         self._evicted_bytes = 0  # Of earlier states.
         self._open(store)
 
@@ -92,7 +92,7 @@ class KeyspaceMachine:
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
-        self._stocks = ReadyKeys(self._keyspace, self._rng)
+        self._ready_keys = ReadyKeys(self._keyspace, self._rng)
         self._executor.context.want_effects(self._wanted_effects)
         self._executor.use_compat(self._compat)
         self._executor.context.effects.receivers = self._receivers
@@ -155,7 +155,7 @@ class KeyspaceMachine:
             return value
 
     def expire(self, index: int, time_ms: int) -> int:
-        """Remove some of the keys whose deadline the log's time has reached."""
+        """Remove some of the keys whose expire time the log's time has reached."""
         commands, self._commands = self._commands, 0
         most = EXPIRED_KEYS_BESIDES + 2 * commands if commands else EXPIRED_KEYS_MAX
         count = self._executor.expire(index, time_ms, most)
@@ -232,33 +232,34 @@ class KeyspaceMachine:
         return self._executor.scripting.usage()
 
     def show_scripts(self, show: Callable[[int, list[bytes]], None] | None) -> None:
-        """Let a function have database and words of each command that a script calls. None: show nobody."""
+        """Let a function have database and arguments of each command that a script calls. None: show
+        nobody."""
         self._show = self._executor.scripting.show = show
 
     def may_only_read(self, args: list[bytes]) -> bool:
         """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
         return self._executor.scripting.may_only_read(args)
 
-    def stocks(self, log_time_ms: int) -> ReadyKeys:
+    def ready_keys(self, log_time_ms: int) -> ReadyKeys:
         """Return what tells, by reading, whether blocked clients would find something."""
-        self._stocks.begin(log_time_ms)
-        return self._stocks
+        self._ready_keys.begin(log_time_ms)
+        return self._ready_keys
 
     @property
     def users(self) -> Users:
-        """Return the users of the state, with their access rules."""
+        """Return the users of the state, with their ACL rules."""
         return self._executor.resolver.users
 
     def is_short(self, node_id: int) -> bool:
-        """Return whether a node has said that it has little room on its disk (`disk_full.py`)."""
+        """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""
         return b"%d" % node_id in self._keyspace.shortages
 
     def next_expiry(self) -> int | None:
-        """Return the earliest deadline in the keyspace. It may be too early, and is never too late."""
+        """Return the earliest expire time in the keyspace. It may be too early, and is never too late."""
         return self._keyspace.next_expiry()
 
     def sizes(self) -> dict[int, tuple[int, int]]:
-        """Return, for each database that is not empty, how many keys it has and how many have a deadline."""
+        """Return, for each database that is not empty, how many keys it has and how many have a TTL."""
         return self._keyspace.sizes()
 
     def unloadable_items(self) -> int:

@@ -38,12 +38,12 @@ class CommandTable:
         subcommands: dict[bytes, dict[bytes, Definition]] = {}
         for definition in definitions:
             name, _, subcommand_name = definition.name.partition(b"|")
-            family = subcommands.setdefault(name, {}) if subcommand_name else commands
-            if family.setdefault(subcommand_name or name, definition) is not definition:
+            siblings = subcommands.setdefault(name, {}) if subcommand_name else commands
+            if siblings.setdefault(subcommand_name or name, definition) is not definition:
                 raise ValueError(f"the command {definition.full_name} is defined twice")
-        for name, family in subcommands.items():
+        for name, siblings in subcommands.items():
             container = commands.get(name) or Definition(name=name, arity=-2, kind=Kind.LOCAL)
-            commands[name] = replace(container, subcommands=family)
+            commands[name] = replace(container, subcommands=siblings)
         self.commands: Final = tuple(commands.values())
         """All commands. Subcommands are in the definition of their command."""
         self.by_name: Final[dict[bytes, Definition]] = {
@@ -66,8 +66,8 @@ class CommandTable:
     def check(self, args: Args) -> Definition | ReplyError:
         """Return the definition of what a client sent, or the error that refuses it.
 
-        For `CLIENT KILL ...` this is the definition of `CLIENT|KILL`. The number of words is right then. The
-        words themselves are not checked. `args` has one word at least.
+        For `CLIENT KILL ...` this is the definition of `CLIENT|KILL`. The number of arguments is right then,
+        but their values are not checked. `args` has one item at least.
         """
         name = args[0]
         definition = self.by_name.get(name) or self.by_name.get(name.upper())

@@ -293,7 +293,7 @@ class Server:
     def ready_keys(self) -> ReadyKeys:
         """Return what the keys of this node hold for blocked clients."""
         assert self._keyspace is not None, "other state machines have no blocking commands"
-        return self._keyspace.stocks(self.replica.log_time_ms)
+        return self._keyspace.ready_keys(self.replica.log_time_ms)
 
     def _give(self, answers: Iterable[Answer]) -> None:
         """Give the answers of a turn to the clients. A turn that has applied entries may have none."""

@@ -90,4 +90,4 @@ class Room:
 
     def ready_keys(self) -> ReadyKeys:
         """See `blocking.Owner`."""
-        return self._node.machine.stocks(self._node.replica.log_time_ms)
+        return self._node.machine.ready_keys(self._node.replica.log_time_ms)

@@ -59,7 +59,7 @@ def discard(server: ServerView, client: ClientView, _args: Args) -> Reply:
     return OK
 
 
-@command("EXEC", arity=1, flags=NO_SCRIPT | LOADING | STALE | SKIP_SLOWLOG, counts_words=True)
+@command("EXEC", arity=1, flags=NO_SCRIPT | LOADING | STALE | SKIP_SLOWLOG, checks_arity=True)
 def exec_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
     """Run the commands of the transaction as one step. Return nil if a watched key has changed."""
     transaction, client.transaction = client.transaction, None

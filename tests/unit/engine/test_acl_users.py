@@ -54,7 +54,7 @@ def test_a_batch_may_have_commands_of_many_users(keyspace: Keyspace) -> None:
     assert "deleted" in refusal(replies[3])
 
 
-def test_the_fast_way_for_many_calls_checks_the_user(keyspace: Keyspace) -> None:
+def test_a_batch_checks_the_user(keyspace: Keyspace) -> None:
     set_user(keyspace, "alice", "on ~a* +set")
     set_user(keyspace, "root", "on ~* &* +@all")
     calls = [words(f"AS root SET key:{number} x") for number in range(20)]
@@ -65,7 +65,7 @@ def test_the_fast_way_for_many_calls_checks_the_user(keyspace: Keyspace) -> None
     assert replies == [OK] * 19
 
 
-def test_an_element_that_is_passed_on_comes_from_a_user_who_may_push(keyspace: Keyspace) -> None:
+def test_a_pop_finds_nothing_after_a_forbidden_push(keyspace: Keyspace) -> None:
     set_user(keyspace, "alice", "on ~a* +set")
     keyspace.machine.want_effects(0)
     pushed, popped = keyspace.apply_all([words("AS alice LPUSH jobs x"), words("BRPOP jobs 0")])
@@ -74,7 +74,7 @@ def test_an_element_that_is_passed_on_comes_from_a_user_who_may_push(keyspace: K
 
 
 @pytest.mark.parametrize("rules", ["on ~* &* +@all", "on ~key* +set"])
-def test_calls_that_are_alike_come_in_columns(keyspace: Keyspace, rules: str) -> None:
+def test_calls_that_are_uniform_come_in_columns(keyspace: Keyspace, rules: str) -> None:
     set_user(keyspace, "alice", rules)
     keys = [b"key:%d" % number for number in range(20)]
     columns = Columns(AS, [[b"alice"] * 20, [b"SET"] * 20, keys, keys])
@@ -124,7 +124,7 @@ def test_a_script_runs_with_the_access_of_its_user(keyspace: Keyspace) -> None:
     assert keyspace.apply([b"EVAL", script, b"0", b"b"]) == OK
 
 
-def test_a_script_may_ask_for_a_command_with_a_wrong_number_of_words(keyspace: Keyspace) -> None:
+def test_a_script_may_ask_for_a_command_with_a_wrong_number_of_arguments(keyspace: Keyspace) -> None:
     set_user(keyspace, "alice", "on ~a* +@all")
     for asked in ("'get'", "'nothing'", "'AS', 'root', 'GET'"):
         keyspace.apply([AS, b"alice", b"EVAL", b"return redis.acl_check_cmd(%b)" % asked.encode(), b"0"])

@@ -1,6 +1,6 @@
-"""Calls that run together have the same replies and the same state as calls that run one by one.
+"""Batched calls have the same replies and leave the same state as single calls.
 
-This matters for consensus: what runs together depends on the clients of each node.
+Replicas depend on this, because each node forms its own batches.
 """
 
 import random
@@ -81,7 +81,7 @@ def test_replies_and_state_do_not_depend_on_who_runs_a_call(entries: list[list[A
 @given(
     st.lists(neighbours, min_size=1, max_size=3), st.sampled_from([0, 3]), st.sampled_from([0, ALL_EFFECTS])
 )
-def test_a_transaction_does_not_depend_on_whether_its_commands_run_together(
+def test_a_transaction_does_not_depend_on_whether_its_commands_are_batched(
     transactions: list[list[Args]], database: int, effects: int
 ) -> None:
     outcomes = []

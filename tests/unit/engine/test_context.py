@@ -73,7 +73,7 @@ def test_records_survive_their_encoding(expire_at: int, value: bytes) -> None:
     )
 
 
-def test_a_record_shows_type_deadline_revision_and_value(context: Context) -> None:
+def test_a_record_shows_type_ttl_revision_and_value(context: Context) -> None:
     context.set_string(b"a", b"1", expire_at=NOON + 5)
     context.revision = (1 << 20) | 1
     context.set_string(b"b", b"2")
@@ -94,7 +94,7 @@ def test_a_string_is_asked_of_another_type(context: Context, expire_at: int) -> 
         assert context.get_string(b"h") is None
 
 
-def test_deadlines_are_kept_where_only_the_value_changes(context: Context) -> None:
+def test_ttls_are_kept_where_only_the_value_changes(context: Context) -> None:
     put_hash(context, b"h", NOON + 10)
     context.set_string(b"h", b"1", expire_at=NOON + 10)
     context.replace_string(b"h", b"other")
@@ -105,7 +105,7 @@ def test_deadlines_are_kept_where_only_the_value_changes(context: Context) -> No
     assert context.find(b"h") == Record(STRING, 0, 1 << 20, b"", b"s")
 
 
-def test_deadlines_come_and_go_and_one_in_the_past_removes_the_key(context: Context) -> None:
+def test_ttls_come_and_go_and_one_in_the_past_removes_the_key(context: Context) -> None:
     put_hash(context, b"h")
     context.set_expiry(b"h", NOON + 1)
     assert context.find(b"h") == Record(HASH, NOON + 1, 1 << 20, b"", b"meta")
@@ -121,7 +121,7 @@ def test_deadlines_come_and_go_and_one_in_the_past_removes_the_key(context: Cont
         context.set_expiry(b"a", NOON + 1)
 
 
-def test_rename_and_copy_take_type_and_deadline_along(session: Session, context: Context) -> None:
+def test_rename_and_copy_take_type_and_ttl_along(session: Session, context: Context) -> None:
     put_hash(context, b"h", NOON + 10)
     context.set_string(b"target", b"overwritten")
     context.rename(b"h", b"target")
@@ -338,7 +338,7 @@ def test_plain_sets_over_large_values_do_not_read_them(
 
 
 @pytest.mark.parametrize("expire_at", [NO_EXPIRE_TIME, NOON + 5])
-def test_strings_count_the_same_whether_they_are_set_alone_or_together(expire_at: int) -> None:
+def test_strings_count_the_same_whether_they_are_set_alone_or_in_a_batch(expire_at: int) -> None:
     """The sum decides whether a later command of the entry is refused. So all nodes need the same sum."""
     sessions = Session(), Session()
     alone, together = (session.context for session in sessions)

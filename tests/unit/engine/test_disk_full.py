@@ -34,7 +34,7 @@ def test_reads_and_deletions_go_on(keyspace: Keyspace) -> None:
     assert keyspace("RAFT.ONCE me 1 DEL old") == 1
 
 
-def test_the_shortage_ends_when_the_node_says_so(keyspace: Keyspace) -> None:
+def test_disk_full_ends_when_the_node_says_so(keyspace: Keyspace) -> None:
     keyspace.apply([b"SHORTAGE", b"BEGIN", b"3"])
     keyspace.apply([b"SHORTAGE", b"END", b"2"])
     assert isinstance(keyspace("SET new x"), ReplyError)
@@ -42,7 +42,7 @@ def test_the_shortage_ends_when_the_node_says_so(keyspace: Keyspace) -> None:
     assert keyspace("SET new x") == OK
 
 
-def test_the_shortage_of_a_node_that_is_gone_ends_by_itself(keyspace: Keyspace) -> None:
+def test_disk_full_of_a_node_that_is_gone_ends_by_itself(keyspace: Keyspace) -> None:
     keyspace.now_ms += LASTS_MS - 1
     assert isinstance(keyspace("SET new x"), ReplyError)
     keyspace.now_ms += 1

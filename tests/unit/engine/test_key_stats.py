@@ -41,7 +41,7 @@ def test_writes_count_nothing() -> None:
     keyspace("RPUSH list 1")
     keyspace("LPOP list")
     keyspace("LPOP list")
-    assert keyspace.machine.stocks(keyspace.now_ms).revision_of(0, b"list") == 0
+    assert keyspace.machine.ready_keys(keyspace.now_ms).revision_of(0, b"list") == 0
     assert counts(keyspace) == (0, 0)
 
 

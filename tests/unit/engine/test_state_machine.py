@@ -139,7 +139,7 @@ def test_a_run_is_readable_whole_once_it_is_committed(node: Node) -> None:
 
 
 @pytest.mark.parametrize("read_bytes_max", [0, 1 << 20])
-def test_plain_sets_behind_a_clear_in_the_same_batch_begin_anew(
+def test_plain_sets_after_a_clear_in_the_same_batch_begin_anew(
     store: StateStore, read_bytes_max: int
 ) -> None:
     node = Node(store, read_bytes_max=read_bytes_max)
@@ -149,7 +149,7 @@ def test_plain_sets_behind_a_clear_in_the_same_batch_begin_anew(
 
 
 @pytest.mark.parametrize("read_bytes_max", [0, 1 << 20])
-def test_plain_sets_count_a_key_once_however_often_and_drop_its_deadline(
+def test_plain_sets_count_a_key_once_however_often_and_drop_its_ttl(
     store: StateStore, read_bytes_max: int
 ) -> None:
     node = Node(store, read_bytes_max=read_bytes_max)
@@ -195,9 +195,7 @@ def sets(form: str, count: int, amounts: Sequence[str]) -> list[list[bytes]]:
 )
 @pytest.mark.parametrize("count", [1, 257, 700])
 @pytest.mark.parametrize("form", [*SETS, "all of them"])
-def test_sets_that_are_run_together_do_what_each_does_alone(
-    form: str, count: int, amounts: list[str]
-) -> None:
+def test_sets_in_a_batch_do_what_each_does_alone(form: str, count: int, amounts: list[str]) -> None:
     batch = sets(form, count, amounts)
     ways: list[tuple[Sequence[list[bytes]], list[int]]] = [
         (batch, []),
@@ -326,7 +324,7 @@ def test_databases_are_apart(node: Node) -> None:
     assert node.read("GET k", "DBSIZE", database=7) == [None, 0]
 
 
-def test_sizes_count_keys_and_those_with_a_deadline_and_survive_a_restart(node: Node) -> None:
+def test_sizes_count_keys_and_those_with_a_ttl_and_survive_a_restart(node: Node) -> None:
     node.run("SET a 1", "SET b 1 PX 100", "SET c 1 PX 100", "PERSIST c", "SET d 1", "PEXPIRE d 500")
     node.run("SET e 1 PX 100", "FLUSHDB", database=3)
     node.run("SET f 1 PX 100", "SET f 1", "SET g 1 EX 9", "DEL g", database=4)
@@ -613,7 +611,7 @@ def test_what_is_fetched_stays_within_its_limit_and_nothing_is_forgotten_that_co
 # Deadlines.
 
 
-def test_a_key_is_expired_exactly_when_the_log_has_reached_its_deadline(node: Node) -> None:
+def test_a_key_is_expired_exactly_when_the_log_has_reached_its_expire_time(node: Node) -> None:
     node.run("PSETEX a 100 1")
     node.time_ms = NOON + 99
     assert node.run("GET a", "EXISTS a", "PTTL a") == [b"1", 1, 1]
@@ -637,7 +635,7 @@ def test_writes_take_an_expired_key_for_missing(node: Node) -> None:
     assert node.machine.next_expiry() is None
 
 
-def test_next_deadline_is_never_late(node: Node) -> None:
+def test_next_expiry_is_never_late(node: Node) -> None:
     assert node.machine.next_expiry() is None
     node.run("PSETEX a 100 1", "PSETEX b 50 1")
     node.run("PSETEX c 70 1", database=5)

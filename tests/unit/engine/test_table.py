@@ -161,7 +161,7 @@ def test_keys_of(words: str, keys: str) -> None:
         ("X a 123456789012x b", "a"),
     ],
 )
-def test_keys_behind_their_number(words: str, keys: str) -> None:
+def test_keys_after_their_number(words: str, keys: str) -> None:
     definition = Definition(name=b"X", arity=-3, kind=Kind.WRITE, keys=FIRST, more_keys=counted(2))
     assert keys_of(definition, words.encode().split()) == keys.encode().split()
 

@@ -2,6 +2,7 @@
 
 from respraft.config import TICK_MS
 from respraft.engine.budget import TURN_BYTES_MAX
+from respraft.engine.sliced_reads import SLICE_ELEMENTS
 from respraft.raft.message import HeartbeatRequest, HeartbeatResponse, ReadIndexRequest, ReadIndexResponse
 from respraft.replica.answer import Refusal
 from respraft.resp.replies import OK
@@ -238,6 +239,22 @@ def test_reads_that_are_too_much_for_one_turn_continue_in_the_next() -> None:
     assert all(len(answer.replies) + len(answer.unrun) == 3 for answer in turns)
     assert {len(answer.replies) for answer in turns} == {1, 2, 3} or {len(a.replies) for a in turns} == {3, 1}
     assert all(leader.replies(client)[0] is not None for client in range(8))
+
+
+def test_sliced_reads_of_several_clients_each_continue_where_they_were() -> None:
+    cluster = Cluster(1)
+    elements = [b"%d" % number for number in range(2 * SLICE_ELEMENTS + 1)]
+    cluster.ask(1, f"RPUSH list {b' '.join(elements).decode()}")
+    cluster.submit(1, "small", ["LLEN list"])
+    for first in range(2):
+        cluster.submit(1, first, [f"LRANGE list {first} -1"])
+    cluster.settle()
+    node = cluster.leader()
+    assert [node.replies(client) for client in ("small", 0, 1)] == [
+        [len(elements)],
+        [elements],
+        [elements[1:]],
+    ]
 
 
 def test_small_reads_do_not_wait_for_large_ones() -> None:

@@ -170,7 +170,7 @@ class Node:
 
     def ready_keys(self) -> ReadyKeys:
         self.looks += 1
-        return self.keyspace.machine.stocks(self.keyspace.now_ms)
+        return self.keyspace.machine.ready_keys(self.keyspace.now_ms)
 
 
 def code_of(reply: Deferred) -> str:

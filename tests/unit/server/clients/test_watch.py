@@ -26,7 +26,7 @@ class Watcher:
         self._keyspace = keyspace
         self._watch = Watch()
         effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _callback: None)
-        self._absent = AbsentKeys(effects, keyspace.machine.stocks(keyspace.now_ms).holders_of)
+        self._absent = AbsentKeys(effects, keyspace.machine.ready_keys(keyspace.now_ms).holders_of)
         index = max([effect.revision for effect in keyspace.effects], default=0) >> PLACE_BITS
         for key in keys:
             revision = self._watch.revisions[0, key] = keyspace.run([b"RAFT.REVISION", key])
