@@ -135,7 +135,7 @@ def test_the_addresses_of_a_node_that_is_not_in_the_configuration(tmp_path: Path
     assert assert_prepared(path).peer == "127.0.0.1:9103"
 
 
-def test_a_lost_disk(tmp_path: Path) -> None:
+def test_a_lost_disk_is_prepared_if_another_member_is_known(tmp_path: Path) -> None:
     path = tmp_path / "data"
     rejoin(config_of(path))
     assert assert_prepared(path).set_aside == ""
@@ -279,7 +279,7 @@ def test_the_directory_of_a_running_node_or_another_node_is_refused(tmp_path: Pa
     assert read_rejoin(path) is None
 
 
-def test_the_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_refuses_intact_data_unless_the_operator_insists(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = filled(tmp_path / "data")
     file = tmp_path / "respraft.toml"
     file.write_text(config_text(path))

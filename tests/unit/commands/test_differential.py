@@ -117,14 +117,14 @@ def valkey() -> Iterator[RedisServer]:
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 @pytest.mark.parametrize("lines", BLOCKS)
-def test_scripts(redis: RedisServer, lines: list[str], protocol: int) -> None:
+def test_the_listed_sequences_get_the_replies_of_redis(redis: RedisServer, lines: list[str], protocol: int) -> None:
     compare(redis, [_words(line) for line in lines], protocol)
 
 
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_sequences(redis: RedisServer, family: str, data: st.DataObject) -> None:
+def test_random_sequences_get_the_replies_of_redis(redis: RedisServer, family: str, data: st.DataObject) -> None:
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=1, max_size=40)
     compare(redis, [*data.draw(lines), *STATE])
 
@@ -188,12 +188,12 @@ def test_made_up_sequences_with_other_settings(
     lines=st.lists(st.one_of(FIELD_EXPIRY, FIELD_EXPIRY, HASHES), min_size=1, max_size=40),
 )
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_deadlines_of_fields(valkey: RedisServer, lines: list[list[bytes]]) -> None:
+def test_random_field_expiry_commands_get_the_replies_of_the_reference(valkey: RedisServer, lines: list[list[bytes]]) -> None:
     fields = [b"FIELDS", b"3", b"f", b"g", b"h"]
     compare(valkey, [*lines, *STATE, *[[b"HPEXPIRETIME", key, *fields] for key in KEY_NAMES]])
 
 
-def test_hyperloglogs_that_become_dense(redis: RedisServer) -> None:
+def test_hyperloglogs_become_dense_as_in_redis(redis: RedisServer) -> None:
     adds = [
         [b"PFADD", b"%d" % (start % 3), *map(b"%d".__mod__, range(start * 97, start * 97 + 500))]
         for start in range(60)
@@ -206,20 +206,20 @@ def test_hyperloglogs_that_become_dense(redis: RedisServer) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_large_streams(redis: RedisServer, seed: int) -> None:
+def test_stream_nodes_end_where_those_of_redis_do(redis: RedisServer, seed: int) -> None:
     """Nodes of streams end where those of Redis do: trimming with ~ shows it."""
     compare(redis, large_stream(seed, 1500))
 
 
 @pytest.mark.parametrize("spec", DATA_COMMANDS, ids=_spec_name)
-def test_number_of_words(redis: RedisServer, spec: Definition) -> None:
+def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, spec: Definition) -> None:
     """Whatever the number of words, the reply is the same, mostly that it is the wrong number."""
     for count in range(8):
         compare(redis, [[spec.name, *[b"1"] * count]])
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
-def test_command_info_and_docs(redis: RedisServer, protocol: int) -> None:
+def test_command_info_and_docs_equal_those_of_redis(redis: RedisServer, protocol: int) -> None:
     redis.run([b"HELLO", b"%d" % protocol])
     for definition in DOCUMENTED_BY_REDIS:
         name = definition.full_name.encode()

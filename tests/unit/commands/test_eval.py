@@ -67,7 +67,7 @@ def test_a_transaction_can_run_as_many_scripts_as_in_release_0_1_0() -> None:
     assert work_left[1] >= work_left[0]
 
 
-def test_a_script_that_calls_commands_for_ever_is_stopped(session: Session) -> None:
+def test_a_script_that_calls_commands_forever_is_stopped(session: Session) -> None:
     session.machine.use_level(2)
     assert session.run("EVAL", "while true do redis.call('incr', 'k') end", 0) == too_much_work()
     assert session.run("EXISTS", "k") == 0
@@ -263,7 +263,7 @@ def test_a_script_that_must_read_cannot_write_in_a_transaction(session: Session)
 
 
 @pytest.mark.parametrize("call", ["EVAL", "RAFT.IF"])
-def test_databases_that_were_exchanged_in_vain_are_in_their_places(session: Session, call: str) -> None:
+def test_a_swapdb_that_is_undone_leaves_the_databases_in_place(session: Session, call: str) -> None:
     """A read between the commands changes nothing: other nodes do not have it."""
     other = Session()
     script = ["EVAL", "redis.call('swapdb', 0, 1) while true do end", "0"]

@@ -42,7 +42,7 @@ def test_one_command_may_pass_a_limit(
     assert (before, keyspace("OBJECT ENCODING k")) == encodings
 
 
-def test_a_word_among_integers_in_rows_ends_the_intset(keyspace: Keyspace) -> None:
+def test_a_string_among_integers_in_rows_ends_the_intset(keyspace: Keyspace) -> None:
     keyspace(f"SADD k {MEMBERS}")
     keyspace("SREM k 0 1")
     keyspace("SADD k word")

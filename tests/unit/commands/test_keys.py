@@ -22,7 +22,7 @@ def keyspace() -> Keyspace:
         f"PEXPIREAT k {NOON_MS + 10_000}",
     ],
 )
-def test_a_time_ends_exactly_at_its_deadline_by_the_log(keyspace: Keyspace, line: str) -> None:
+def test_a_key_expires_exactly_at_its_expire_time_by_the_log(keyspace: Keyspace, line: str) -> None:
     keyspace("SET k v")
     assert keyspace(line) == 1
     keyspace.now_ms = NOON_MS + 9_999
@@ -51,13 +51,13 @@ def test_expiretime_is_rounded(expire_at: int, seconds: int) -> None:
 
 
 @pytest.mark.parametrize(("ttl_ms", "changed"), [(9_999, 0), (10_000, 0), (10_001, 1)])
-def test_gt_wants_a_later_deadline(keyspace: Keyspace, ttl_ms: int, changed: int) -> None:
+def test_gt_wants_a_later_expire_time(keyspace: Keyspace, ttl_ms: int, changed: int) -> None:
     keyspace("SET k v PX 10000")
     assert keyspace(f"PEXPIRE k {ttl_ms} GT") == changed
 
 
 @pytest.mark.parametrize(("ttl_ms", "changed"), [(9_999, 1), (10_000, 0), (10_001, 0)])
-def test_lt_wants_an_earlier_deadline(keyspace: Keyspace, ttl_ms: int, changed: int) -> None:
+def test_lt_wants_an_earlier_expire_time(keyspace: Keyspace, ttl_ms: int, changed: int) -> None:
     keyspace("SET k v PX 10000")
     assert keyspace(f"PEXPIRE k {ttl_ms} LT") == changed
 

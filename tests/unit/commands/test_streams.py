@@ -93,7 +93,7 @@ def test_too_much_work_changes_nothing(keyspace: Keyspace) -> None:
     assert keyspace("XINFO CONSUMERS s g") == []
 
 
-def test_key_events() -> None:
+def test_stream_commands_send_keyspace_notifications() -> None:
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
     machine.want_effects(ALL_EFFECTS)
     lines = (
@@ -141,5 +141,5 @@ def test_key_events() -> None:
         (b"XREAD COUNT 1 BLOCK", []),
     ],
 )
-def test_keys_stand_behind_the_word_streams(line: bytes, keys: list[bytes]) -> None:
+def test_the_keys_follow_the_argument_streams(line: bytes, keys: list[bytes]) -> None:
     assert read_keys(line.split()) == keys

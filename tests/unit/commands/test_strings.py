@@ -41,7 +41,7 @@ def mixed() -> Keyspace:
         f"GETEX k PXAT {NOON_MS + 10_000}",
     ],
 )
-def test_a_time_ends_exactly_at_its_deadline_by_the_log(keyspace: Keyspace, line: str) -> None:
+def test_a_key_expires_exactly_at_its_expire_time_by_the_log(keyspace: Keyspace, line: str) -> None:
     keyspace("SET k v")
     keyspace(line)
     assert keyspace("PEXPIRETIME k") == NOON_MS + 10_000
@@ -52,7 +52,7 @@ def test_a_time_ends_exactly_at_its_deadline_by_the_log(keyspace: Keyspace, line
 
 
 @pytest.mark.parametrize("line", ["SET k v PXAT {}", "GETEX k PXAT {}"])
-def test_a_deadline_of_now_is_past(keyspace: Keyspace, line: str) -> None:
+def test_an_expire_time_of_now_is_past(keyspace: Keyspace, line: str) -> None:
     keyspace("SET k v")
     keyspace(line.format(NOON_MS))
     assert keyspace("DBSIZE") == 0
@@ -62,7 +62,7 @@ def test_a_deadline_of_now_is_past(keyspace: Keyspace, line: str) -> None:
     "line",
     ["APPEND k 1", "SETRANGE k 0 1", "INCR k", "DECR k", "INCRBY k 1", "DECRBY k 1", "INCRBYFLOAT k 1"],
 )
-def test_an_update_keeps_the_deadline_and_does_not_see_an_expired_value(
+def test_an_update_keeps_the_ttl_and_does_not_see_an_expired_value(
     keyspace: Keyspace, line: str
 ) -> None:
     keyspace("SET k 5 PX 100")
@@ -82,7 +82,7 @@ def test_an_expired_key_does_not_exist(keyspace: Keyspace, line: str) -> None:
     assert keyspace("GET k") == b"new"
 
 
-def test_an_expired_key_lends_no_deadline(keyspace: Keyspace) -> None:
+def test_the_ttl_of_an_expired_key_is_not_inherited(keyspace: Keyspace) -> None:
     keyspace("SET k old PX 100")
     keyspace.now_ms += 100
     assert keyspace("SET k new KEEPTTL") is OK

@@ -131,7 +131,7 @@ def test_an_error_names_the_key_and_what_is_possible(added: str, said: str) -> N
         ("[node]\n", "node = 3\n[nodes]\n", "node must be a section: write [node] on a line of its own"),
     ],
 )
-def test_errors_about_required_keys(old: str, new: str, said: str) -> None:
+def test_an_error_about_a_required_key_says_what_is_wrong(old: str, new: str, said: str) -> None:
     text = MINIMAL + MEMBERS
     assert old in text
 
@@ -189,7 +189,7 @@ def test_an_error_names_the_file(tmp_path: Path) -> None:
         ("[::1]:1", ("::1", 1)),
     ],
 )
-def test_addresses(text: str, address: tuple[str, int]) -> None:
+def test_an_address_is_split_into_host_and_port(text: str, address: tuple[str, int]) -> None:
     assert parse_address(text) == address
 
 
@@ -197,13 +197,13 @@ def test_addresses(text: str, address: tuple[str, int]) -> None:
     "text",
     ["", ":", "7001", ":7001", "host:", "::1:7001", "[]:1", "[host]:1", "a b:1", "http://host:1", "[::1:1"],
 )
-def test_invalid_addresses(text: str) -> None:
+def test_an_invalid_address_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match=r"(is not an address; write host:port, such as|has no valid port)"):
         parse_address(text)
 
 
 @pytest.mark.parametrize("port", ["0", "65536", "-1", "+1", "7k", "99999999999999999999", "\u0661"])
-def test_invalid_ports(port: str) -> None:
+def test_an_invalid_port_is_refused(port: str) -> None:
     with pytest.raises(ConfigError, match="must be a number between 1 and 65535"):
         parse_address(f"host:{port}")
 
@@ -215,7 +215,7 @@ def test_which_hosts_are_loopback() -> None:
     )
 
 
-def test_there_is_a_warning_for_ports_that_other_machines_can_reach() -> None:
+def test_there_is_a_warning_for_ports_that_other_hosts_can_reach() -> None:
     assert exposures(parse(MINIMAL)) == []
     text = MINIMAL.replace("127.0.0.1", "0.0.0.0").replace("[peer]", "[peer]\ntrust_network = true")
     client, peer, http = exposures(parse(text))
@@ -226,7 +226,7 @@ def test_there_is_a_warning_for_ports_that_other_machines_can_reach() -> None:
     assert http.startswith("http.listen = 0.0.0.0:7201: anybody who can reach this port can read metrics")
 
 
-def test_without_a_secret_other_machines_cannot_reach_the_peer_port() -> None:
+def test_without_a_secret_other_hosts_cannot_reach_the_peer_port() -> None:
     text = MINIMAL.replace("127.0.0.1:7101", "10.0.0.1:7101")
     with pytest.raises(ConfigError, match=r"peer.listen is 10.0.0.1:7101, .* and cluster.secret is missing"):
         parse(text)

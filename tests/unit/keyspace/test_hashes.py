@@ -106,7 +106,7 @@ def _new() -> Hash:
     return Hash(Keyspace(MemoryStateStore()).databases[0], 0, b"")
 
 
-def test_the_value_does_not_depend_on_earlier_deadlines() -> None:
+def test_the_value_does_not_depend_on_earlier_expire_times() -> None:
     """Nodes compare their rows, and other releases change deadlines in another way."""
     values = []
     for first_deadlines in ((), (5,), (20,), (20, 5)):

@@ -180,7 +180,7 @@ def test_it_goes_down_by_itself_when_there_are_too_many_records() -> None:
     assert len(layered.thread.tasks) == 1
 
 
-def test_as_many_rows_as_may_gather_go_down_piece_by_piece() -> None:
+def test_a_full_write_buffer_is_written_in_pieces() -> None:
     gathered = BUFFERED_WHILE_BUSY * CHANGED_BYTES_MAX / 2
     buffer_bytes = 2 * CHANGED_BYTES_MAX  # As the node opens its store.
     rows = gathered / ROW_OVERHEAD_BYTES
@@ -188,7 +188,7 @@ def test_as_many_rows_as_may_gather_go_down_piece_by_piece() -> None:
 
 
 @pytest.mark.parametrize("iterated", [False, True])
-def test_deadlines_that_came_and_went_between_two_hand_overs_leave_nothing_to_be_written(
+def test_ttls_set_and_removed_between_two_writes_leave_nothing_to_write(
     monkeypatch: pytest.MonkeyPatch, iterated: bool
 ) -> None:
     layered = Layered()
@@ -232,7 +232,7 @@ def test_deadlines_that_came_and_went_between_two_hand_overs_leave_nothing_to_be
     assert layered.expiries() == expected
 
 
-def test_a_deadline_that_goes_and_comes_again_while_the_index_is_kept() -> None:
+def test_the_expiry_index_follows_a_ttl_that_is_removed_and_set_again() -> None:
     layered = Layered()
     layered.run("PSETEX below 10 1")
     layered.machine.flush()
@@ -272,7 +272,7 @@ def test_what_has_arrived_stays_until_something_else_goes_whatever_database_that
     assert layered.read("GET a") == b"1"
 
 
-def test_no_more_than_one_is_on_its_way_and_one_gathers() -> None:
+def test_at_most_one_write_is_in_flight_and_one_is_buffered() -> None:
     layered = Layered(records_max=2)
     for number in range(20):
         layered.run(f"SET a {number}", f"SET b {number}")

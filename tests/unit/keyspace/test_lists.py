@@ -95,7 +95,7 @@ TestList = ListMachine.TestCase
 TestList.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
 
 
-def test_a_long_list() -> None:
+def test_a_long_list_behaves_like_a_python_list() -> None:
     rng = random.Random(1)
     ours = List(Keyspace(MemoryStateStore()).databases[0], 0, b"")
     model: list[bytes] = []

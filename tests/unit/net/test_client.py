@@ -8,7 +8,7 @@ from respraft.config.values import ConfigError
 from respraft.net.client import PASSWORD_VARIABLE, Server, parse_server
 
 
-def test_addresses_and_urls() -> None:
+def test_a_server_is_named_by_an_address_or_a_url() -> None:
     assert parse_server("host:1") == Server(host="host", port=1)
     assert parse_server("[::1]:1").address == "[::1]:1"
     assert parse_server("redis://host:1/") == Server(host="host", port=1)
@@ -27,6 +27,6 @@ def test_the_password_comes_from_a_file_or_the_environment(
 
 
 @pytest.mark.parametrize("text", ["host", "host:0", "redis://host", "redis://host:1/3", "http://host:1"])
-def test_wrong_addresses(text: str) -> None:
+def test_a_wrong_address_is_refused(text: str) -> None:
     with pytest.raises(ConfigError):
         parse_server(text)

@@ -54,7 +54,7 @@ def test_a_closed_listener_accepts_nobody() -> None:
     assert uvloop.run(refused())
 
 
-def test_the_kernel_notices_that_the_machine_of_an_idle_client_has_failed() -> None:
+def test_the_kernel_notices_that_the_host_of_an_idle_client_has_failed() -> None:
     (port,) = free_ports(1)
 
     async def options() -> tuple[int, int]:

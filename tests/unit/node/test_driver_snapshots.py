@@ -54,7 +54,7 @@ def drive(cluster: Cluster, node_id: NodeId) -> tuple[Driver, Machine, RecordedS
     return driver, machine, states
 
 
-def test_the_log_is_cut_only_after_the_flush() -> None:
+def test_the_log_is_compacted_only_after_the_flush() -> None:
     cluster = Cluster(1)
     cluster.ask(1, "SET k v", "SET k w")
     driver, machine, states = drive(cluster, 1)

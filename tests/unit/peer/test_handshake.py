@@ -167,7 +167,7 @@ def test_without_a_secret_a_peer_that_knows_the_origin_gets_the_reason(
 
 @REASONS
 @pytest.mark.parametrize("secret", [None, SECRET])
-def test_a_stranger_learns_nothing_about_the_cluster(
+def test_an_unknown_peer_learns_nothing_about_the_cluster(
     own: Introduction,
     to: int,
     check: Callable[[Introduction], Objection | None],
@@ -184,7 +184,7 @@ def test_a_stranger_learns_nothing_about_the_cluster(
     assert refused(dialing(introduction(9, cluster_id="y"), to=5), other)[2] == answers
 
 
-def test_a_stranger_at_the_address_of_a_member_learns_nothing() -> None:
+def test_an_unknown_peer_at_the_address_of_a_member_learns_nothing() -> None:
     dialer, stranger = dialing(check=objecting("its disk was lost")), accepting()
     sent = stranger.feed(dialer.start())
     refusal = dialer.feed(stranger.feed(dialer.feed(sent)))

@@ -83,7 +83,7 @@ def test_an_error_of_some_milliseconds_is_corrected_within_two_minutes(error_ms:
     assert clock.now_ms() == pytest.approx(WALL + 120_000, abs=1)
 
 
-def test_clocks_two_seconds_apart_change_a_short_deadline_by_less_than_a_millisecond() -> None:
+def test_clocks_two_seconds_apart_change_a_short_ttl_by_less_than_a_millisecond() -> None:
     """A key with 200 ms to live must not expire early because some clock is wrong."""
     clock = leading([])
     clock.hear(2, WALL + 2_000)

@@ -373,7 +373,7 @@ def test_a_learner_that_cannot_keep_up_never_gets_a_vote() -> None:
     assert settled(leader), "the learner keeps up now"
 
 
-def test_rounds_of_catching_up() -> None:
+def test_a_learner_keeps_up_only_while_its_rounds_are_short() -> None:
     """Raft dissertation, section 4.2.1."""
     peer = Progress(5, tick=100)
     keeps_up = []

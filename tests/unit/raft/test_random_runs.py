@@ -321,7 +321,7 @@ class Run:
 
 
 @pytest.mark.parametrize("block", range(10))
-def test_seeds(block: int) -> None:
+def test_random_runs_keep_the_invariants(block: int) -> None:
     answered = entries = installs = changes = 0
     for seed in range(block * SEEDS // 10, (block + 1) * SEEDS // 10):
         run = Run(seed)

@@ -207,7 +207,7 @@ def test_a_follower_with_a_slow_disk_is_not_in_the_fast_majority() -> None:
 
 
 @pytest.mark.parametrize("reason", ["clients wait there", "a large entry", "many entries", "a handover"])
-def test_entries_gather_only_while_nobody_waits_for_them(reason: str) -> None:
+def test_entries_accumulate_only_while_nobody_waits_for_them(reason: str) -> None:
     cluster, leader = gathering()
     if reason == "clients wait there":
         leader.node.expect_commit(3, leader.node.last_index + 1)

@@ -141,7 +141,7 @@ def test_trap_3_a_voter_protects_its_leader_for_one_election_timeout_and_no_long
     assert responses(cluster, PreVoteResponse) == [PreVoteResponse(2, term + 1, True)]
 
 
-def test_trap_3_a_handover_asked_for_by_the_leader_is_not_refused() -> None:
+def test_trap_3_a_transfer_asked_for_by_the_leader_is_not_refused() -> None:
     cluster = Cluster(3)
     term = cluster.elect(1).node.term
     cluster.pass_ticks(1)

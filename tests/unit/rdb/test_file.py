@@ -100,7 +100,7 @@ def test_a_large_collection_comes_in_parts(value: bytes, command: bytes) -> None
     assert (words[1::2] if command == b"ZADD" else words) == list(whole.elements)
 
 
-def test_older_and_rarer_content() -> None:
+def test_older_and_rarer_content_is_read() -> None:
     zipmap = b"\x01\x01a\x01\x00b\xff"
     module = b"\x81" + bytes(8) + b"\x01\x02" + b"\x05\x03abc" + b"\x04" + bytes(8) + b"\x00"
     body = b"".join(

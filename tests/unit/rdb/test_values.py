@@ -91,7 +91,7 @@ def dumped(redis: RedisServer, *commands: list[bytes]) -> bytes:
 
 @pytest.mark.requires_tool("redis-server")
 @pytest.mark.parametrize("value", STRINGS, ids=range(len(STRINGS)))
-def test_strings(redis: RedisServer, value: bytes) -> None:
+def test_strings_are_read_and_written_as_by_redis(redis: RedisServer, value: bytes) -> None:
     data = dumped(redis, [b"SET", b"k", value])
     assert read(data) == Value(Kind.STRING, [value])
     assert encode_text(value) == data
@@ -101,7 +101,7 @@ def test_strings(redis: RedisServer, value: bytes) -> None:
 @pytest.mark.parametrize(
     "elements", [ELEMENTS[:10], ELEMENTS[:13], ELEMENTS, [b"z" * 9000, b"1", b"z" * 9000]]
 )
-def test_lists(redis: RedisServer, elements: list[bytes]) -> None:
+def test_lists_are_read_and_written_as_by_redis(redis: RedisServer, elements: list[bytes]) -> None:
     data = dumped(redis, [b"RPUSH", b"k", *elements])
     assert read(data) == Value(Kind.LIST, elements)
     assert encode_list(elements) == data
@@ -109,7 +109,7 @@ def test_lists(redis: RedisServer, elements: list[bytes]) -> None:
 
 @pytest.mark.requires_tool("redis-server")
 @pytest.mark.parametrize("count", [3, 600])
-def test_hashes(redis: RedisServer, count: int) -> None:
+def test_hashes_are_read_and_written_as_by_redis(redis: RedisServer, count: int) -> None:
     pairs = [(b"field %d" % number, b"%d" % (number * 1000)) for number in range(count)]
     elements = [element for pair in pairs for element in pair]
     data = dumped(redis, [b"HSET", b"k", *elements])
@@ -127,7 +127,7 @@ def test_hashes(redis: RedisServer, count: int) -> None:
 @pytest.mark.parametrize(
     "members", [[b"3", b"-70000", b"12"], [b"9223372036854775807", b"0"], [b"a", b"b", b"1"]]
 )
-def test_sets(redis: RedisServer, members: list[bytes]) -> None:
+def test_sets_are_read_and_written_as_by_redis(redis: RedisServer, members: list[bytes]) -> None:
     data = dumped(redis, [b"SADD", b"k", *members])
     value = read(data)
     assert (value.kind, set(value.elements)) == (Kind.SET, set(members))
@@ -136,7 +136,7 @@ def test_sets(redis: RedisServer, members: list[bytes]) -> None:
 
 @pytest.mark.requires_tool("redis-server")
 @pytest.mark.parametrize("count", [6, 300])
-def test_sorted_sets(redis: RedisServer, count: int) -> None:
+def test_sorted_sets_are_read_and_written_as_by_redis(redis: RedisServer, count: int) -> None:
     scores = [
         -float("inf"),
         -1.5,

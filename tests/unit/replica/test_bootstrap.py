@@ -64,7 +64,7 @@ def test_a_node_that_lost_its_disk_is_refused_by_members() -> None:
     assert cluster.nodes[1].replica.check_peer(PeerIdentity(2, 102, False)) is None
 
 
-def test_strangers_are_refused_before_and_after_the_cluster_has_formed() -> None:
+def test_unknown_peers_are_refused_before_and_after_the_cluster_has_formed() -> None:
     for cluster in (Cluster(form=False), Cluster()):
         assert cluster.nodes[1].replica.check_peer(PeerIdentity(9, 109, True)) is not None
 

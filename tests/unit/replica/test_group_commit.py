@@ -41,7 +41,7 @@ def test_a_batch_waits_longer_for_many_clients_but_not_without_limit() -> None:
         assert hold_ms > HOLD_MS
 
 
-def test_after_each_hold_in_vain_more_batches_leave_at_once() -> None:
+def test_after_each_wasted_hold_more_batches_leave_at_once() -> None:
     gathering = GroupCommit()
 
     def held(comes: int) -> bool:

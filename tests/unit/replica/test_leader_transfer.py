@@ -40,7 +40,7 @@ def test_batches_of_all_nodes_wait_and_apply_once() -> None:
     assert cluster.leader_id() == target.id
 
 
-def test_after_a_failed_handover_the_leader_appends_what_has_waited() -> None:
+def test_after_a_failed_transfer_the_leader_appends_what_has_waited() -> None:
     cluster = Cluster()
     old, other = cluster.leader(), cluster.followers()[0]
     cluster.ask(old.id, "SET n 0")
@@ -104,7 +104,7 @@ def test_leadership_is_not_handed_to_a_node_that_has_disconnected() -> None:
         hand_over(last)
 
 
-def test_a_handover_to_the_leader_itself_is_done_at_once() -> None:
+def test_a_transfer_to_the_leader_itself_is_done_at_once() -> None:
     cluster = Cluster()
     old = cluster.leader()
     asked = hand_over(old, old.id)
@@ -113,7 +113,7 @@ def test_a_handover_to_the_leader_itself_is_done_at_once() -> None:
     assert old.replica.status().transfers_begun == 0
 
 
-def test_a_handover_to_a_node_that_cannot_lead_is_refused_at_once() -> None:
+def test_a_transfer_to_a_node_that_cannot_lead_is_refused_at_once() -> None:
     cluster = Cluster()
     with pytest.raises(NotLeader):
         hand_over(cluster.followers()[0])
@@ -124,7 +124,7 @@ def test_a_handover_to_a_node_that_cannot_lead_is_refused_at_once() -> None:
         hand_over(alone.leader())
 
 
-def test_no_time_entry_is_appended_during_a_handover() -> None:
+def test_no_time_entry_is_appended_during_a_transfer() -> None:
     cluster = Cluster()
     old = cluster.leader()
     cluster.ask(old.id, "SET k v PX 50")
@@ -137,7 +137,7 @@ def test_no_time_entry_is_appended_during_a_handover() -> None:
     assert old.core.last_index > last_index
 
 
-def test_the_client_is_told_when_the_leader_has_ended_before_it_handed_over() -> None:
+def test_the_client_is_told_when_the_leader_ends_before_the_transfer() -> None:
     cluster = Cluster()
     old = cluster.leader_id()
     cluster.crash(old)

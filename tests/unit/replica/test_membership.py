@@ -204,7 +204,7 @@ def test_a_leader_can_remove_itself_under_load() -> None:
     assert leader.replica.status().removed
 
 
-def test_a_removed_leader_is_connected_until_it_has_handed_over() -> None:
+def test_a_removed_leader_is_connected_until_it_has_transferred_leadership() -> None:
     """Under load, the next leader must catch up first, and tell the removed leader that it has."""
     cluster = Cluster()
     leader, (one, two) = cluster.leader(), cluster.followers()

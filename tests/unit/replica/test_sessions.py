@@ -339,7 +339,7 @@ def test_a_new_leader_knows_the_sequences_in_its_log() -> None:
     assert [count for _, _, count in batches(proposer)] == [1]
 
 
-def test_a_batch_that_is_in_the_log_twice_is_skipped_and_its_origin_sends_again_once() -> None:
+def test_a_batch_that_is_in_the_log_twice_is_skipped_and_its_proposer_sends_again_once() -> None:
     cluster = Cluster()
     leader = cluster.leader()
     cluster.ask(leader.id, "INCR n")

@@ -193,7 +193,7 @@ def test_trap_7_a_state_that_comes_again_changes_nothing() -> None:
     assert follower.replica.counters.snapshots_installed == 1
 
 
-def test_a_flush_of_the_replaced_state_does_not_cut_the_log() -> None:
+def test_a_flush_of_the_replaced_state_does_not_compact_the_log() -> None:
     cluster = Cluster()
     follower = left_behind(cluster)
     follower.flush_held = True
@@ -210,7 +210,7 @@ def test_a_flush_of_the_replaced_state_does_not_cut_the_log() -> None:
     assert follower.core.log.base.index > base.index
 
 
-def test_a_snapshot_contains_the_logs_time_and_the_deadlines() -> None:
+def test_a_snapshot_contains_the_logs_time_and_the_expire_times() -> None:
     cluster = Cluster()
     follower = left_behind(cluster, "SET brief x PX 60000", "SET key new")
     catch_up(cluster)

@@ -26,7 +26,7 @@ def test_the_logs_time_never_decreases_and_is_the_same_on_every_node() -> None:
     assert stamps[0] == stamps[1] == stamps[2]
 
 
-def test_a_key_is_expired_exactly_when_the_logs_time_has_reached_its_deadline() -> None:
+def test_a_key_is_expired_exactly_when_the_logs_time_has_reached_its_expire_time() -> None:
     cluster = Cluster()
     assert cluster.ask(1, "SET k v PX 200") == [OK]
     cluster.advance(190)
@@ -118,7 +118,7 @@ def test_the_logs_time_does_not_jump_at_a_new_leader() -> None:
     assert cluster.ask(node.id, "GET k") == [None]
 
 
-def test_relative_deadlines_are_the_same_at_every_replay() -> None:
+def test_a_ttl_gives_the_same_expire_time_at_every_replay() -> None:
     cluster = Cluster()
     cluster.ask(1, "SET a v PX 100000", "SET b v EX 50")
     digest = cluster.leader().machine.digest()

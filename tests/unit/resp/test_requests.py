@@ -294,5 +294,5 @@ def pieces_of(stream: bytes, cuts: list[int]) -> list[bytes]:
         (b"\xff\x00 b", [b"\xff\x00", b"b"]),
     ],
 )
-def test_inline_words(line: bytes, words: list[bytes] | None) -> None:
+def test_an_inline_command_is_split_into_arguments(line: bytes, words: list[bytes] | None) -> None:
     assert split_inline(line) == words

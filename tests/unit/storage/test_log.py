@@ -46,7 +46,7 @@ def home(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LogHome]:
 
 
 @pytest.mark.parametrize("check", LOG_STORE_TESTS, ids=lambda check: check.__name__)
-def test_the_log_passes(check: Callable[[LogHome], None], home: LogHome) -> None:
+def test_the_log_passes_the_public_log_store_tests(check: Callable[[LogHome], None], home: LogHome) -> None:
     check(home)
 
 

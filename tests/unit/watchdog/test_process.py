@@ -31,7 +31,7 @@ def test_a_deadlock_counts_with_its_samples():
     [("D", True), ("T", True), ("t", True), ("S", True), ("R", False)],
     ids=["disk", "paused", "debugger", "another thread waits for the disk", "no processor"],
 )
-def test_waits_do_not_count(state, held):
+def test_waits_for_the_disk_or_a_processor_do_not_count(state, held):
     assert seconds([Sample(STEP, state, 10, held)] * 1000) == 0
 
 
