@@ -7,7 +7,5 @@
     new_cluster.py  turns the restored state into that of a new cluster
     verify.py       restores a backup into a scratch directory, and checks every row
 
-`cli/data.py` has the commands.
-
-Scheduled backups use `archive.py`, too (`server/cluster/backup_schedule.py`).
+`cli/data.py` has the commands. Scheduled backups use `archive.py`, too (`server/cluster/backup_schedule.py`).
 """

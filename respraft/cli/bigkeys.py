@@ -140,7 +140,7 @@ def tables(survey: Survey) -> Group:
     """Return what the survey has found so far."""
     types = Table(box=None, pad_edge=False)
     types.add_column("type")
-    for column in ("keys", "share", "size", "without deadline"):
+    for column in ("keys", "share", "size", "without TTL"):
         types.add_column(column, justify="right")
     largest = Table(box=None, pad_edge=False)
     for column in ("type", "largest keys"):

@@ -258,9 +258,7 @@ def _warn_of_exposure(config: Config, config_path: Path) -> None:
     ]
     for path in {Path(file or config_path) for secret, file in secrets if secret}:
         if others_can_read(path):
-            _LOG.warning(
-                "every user of this machine can read the secret in %s. Run `chmod 600 %s`", path, path
-            )
+            _LOG.warning("every user of this host can read the secret in %s. Run `chmod 600 %s`", path, path)
 
 
 def _warn_of_slow_python() -> None:

@@ -352,7 +352,9 @@ class TlsConfig:
 
     def __post_init__(self) -> None:
         if self.verify_clients and not self.ca_file:
-            raise ConfigError("tls.verify_clients is true, so tls.ca_file must name the authority")
+            raise ConfigError(
+                "tls.verify_clients is true, so tls.ca_file must name the certificate authority"
+            )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -625,7 +627,7 @@ class Config:
         proved = self.cluster.secret or self.peer.tls == REQUIRED
         if is_exposed(self.peer.listen) and not (proved or self.peer.trust_network):
             raise ConfigError(
-                f"peer.listen is {self.peer.listen}, which other machines can reach, and cluster.secret is "
+                f"peer.listen is {self.peer.listen}, which other hosts can reach, and cluster.secret is "
                 f"missing. Without it, anybody who can reach this port can read and change all data. Set "
                 f"cluster.secret to the same text on every node, for example to the output of "
                 f"`openssl rand -hex 32`. Or set peer.trust_network = true if only trusted machines can "
@@ -648,7 +650,7 @@ class Config:
                 raise ConfigError(f"{section}.tls is {mode}, so tls.certificate_file must name a certificate")
         if self.peer.tls != OFF and not self.tls.ca_file:
             raise ConfigError(
-                f"peer.tls is {self.peer.tls}, so tls.ca_file must name the authority that has signed the "
+                f"peer.tls is {self.peer.tls}, so tls.ca_file must name the CA that has signed the "
                 f"certificates of all nodes. Otherwise, anybody could pass for a node"
             )
 

@@ -129,7 +129,7 @@ class Connection:
         except ssl.SSLCertVerificationError as error:
             raise ServerRefused(
                 f"cannot trust the certificate of {server.address}: {error.verify_message}. Name the file of "
-                "its authority in the environment variable SSL_CERT_FILE"
+                "its certificate authority in the environment variable SSL_CERT_FILE"
             ) from error
         except OSError as error:
             reason = "no answer" if isinstance(error, TimeoutError) else error.strerror or str(error)

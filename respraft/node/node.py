@@ -106,7 +106,7 @@ class ConsensusNode(Generic[M]):
         """Gives the answers of a turn to the clients."""
         self.effects: EffectReceiver | None = None
         """Gets the effects of applied commands."""
-        self.notices: BusReceiver | None = None
+        self.bus_receiver: BusReceiver | None = None
         """Gets the bus messages of other nodes."""
         self.watch: Callable[[], None] | None = None
         """Called every `WATCH_S`. It must take the samples of replica and driver, or they are dropped."""
@@ -298,15 +298,15 @@ class ConsensusNode(Generic[M]):
         self.driver.wake()
         self.replica.link_up(_identity_of(peer))
         self._announcer.compare_arithmetic(self.arithmetic, peer)
-        if self.notices is not None:
-            self.notices.link_up(peer.node_id)
+        if self.bus_receiver is not None:
+            self.bus_receiver.link_up(peer.node_id)
 
     def on_link_down(self, peer: NodeId, *, by_peer: bool) -> None:
         """See `Receiver`."""
         self.driver.wake()
         self.replica.link_down(peer)
-        if self.notices is not None:
-            self.notices.link_down(peer)
+        if self.bus_receiver is not None:
+            self.bus_receiver.link_down(peer)
 
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
@@ -332,12 +332,12 @@ class ConsensusNode(Generic[M]):
     # -- Private -------------------------------------------------------------------------------------
 
     def _take_bus_message(self, sender: NodeId, incarnation: int, message: BusMessage) -> None:
-        if self.notices is None or not self.replica.membership.heeds(sender, incarnation, message):
+        if self.bus_receiver is None or not self.replica.membership.heeds(sender, incarnation, message):
             return
         try:
-            self.notices.on_bus_message(sender, message.data)
+            self.bus_receiver.on_bus_message(sender, message.data)
         except ValueError as error:
-            raise PeerProtocolError(f"node {sender} has sent an invalid notice: {error}") from error
+            raise PeerProtocolError(f"node {sender} has sent an invalid bus message: {error}") from error
 
     def _open_state(self, number: int) -> StateStore:
         storage, path = self.config.storage, self._states.path(number)

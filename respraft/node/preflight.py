@@ -42,7 +42,7 @@ def check_listeners(config: Config) -> None:
             reason = error.strerror if isinstance(error, OSError) else error
             raise ConfigError(
                 f"{section}.listen is {address}, but {host} cannot be resolved: {reason}. Correct the name, "
-                f"or write an IP address of this machine. Nothing was changed"
+                f"or write an IP address of this host. Nothing was changed"
             ) from error
         with socket.socket(family, socket.SOCK_STREAM) as trial:
             trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -58,7 +58,7 @@ def not_usable(key: str, address: str, error: OSError) -> str:
     port = address.rpartition(":")[2]
     remedy = {
         errno.EADDRINUSE: f"Another program uses this port: `ss -tlnp sport = :{port}` shows which one",
-        errno.EADDRNOTAVAIL: f"This machine does not have this address: correct {key}",
+        errno.EADDRNOTAVAIL: f"This host does not have this address: correct {key}",
         errno.EACCES: "Only root may use ports below 1024: choose another one",
     }.get(error.errno or 0, str(error))
     return f"cannot listen on {address} ({key}). {remedy}"
@@ -78,7 +78,7 @@ def exposures(config: Config) -> list[str]:
             "client.trust_network is true, so anybody who can reach this port can read, change and delete "
             "all data"
             if config.client.trust_network
-            else "without a password, the node serves only clients on this machine. Set client.requirepass "
+            else "without a password, the node serves only clients on this host. Set client.requirepass "
             "to serve others"
         )
         found.append(f"client.listen = {config.client.listen}: {others}")

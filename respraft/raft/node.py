@@ -386,7 +386,7 @@ class RaftNode(RaftState):
             assert self.vote == self.node_id, "a candidate votes for itself"
         if self.role is not Role.LEADER:
             assert not self.peers and not len(self.reads), "only a leader has peers and waiting reads"
-            assert self.transfer is None, "only a leader hands leadership over"
+            assert self.transfer is None, "only a leader transfers leadership"
             return
         assert self.durable_term == self.term, "a leader's term is on disk"
         for peer in self.peers.values():

@@ -59,7 +59,7 @@ class Applier:
         counters: ReplicaCounters,
         level_max: int = FEATURE_LEVEL,
     ) -> None:
-        """Continue from the state machine's state.
+        """Continue from the stored state.
 
         Args:
             node_id: This node.
@@ -92,7 +92,7 @@ class Applier:
         self._node_id = node_id
 
     def load(self) -> None:
-        """Continue from the state machine's state, at the start or after a snapshot was installed."""
+        """Continue from the stored state, at the start or after a snapshot was installed."""
         machine = self.machine
         self.index, self.term, self.log_time_ms = load_applied(machine)
         sessions = machine.meta(META_SESSIONS)

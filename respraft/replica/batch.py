@@ -41,7 +41,7 @@ class Batch:
         self.bytes_total += group.request_bytes
 
     def withdraw(self, client: Client) -> CommandGroup | None:
-        """Remove the group of `client` from a batch that was not handed over.
+        """Remove the group of `client` from a batch that was not sent to a leader.
 
         Returns:
             The group, if it was here and none of its commands has run.

@@ -79,7 +79,7 @@ class Compaction:
         """Note that the transfer to `peer` has ended."""
         self._transfers.pop(peer, None)
 
-    def cut(self, flushed_index: Index, needed: Iterable[Index], *, margin: bool) -> Index:
+    def compactable_index(self, flushed_index: Index, needed: Iterable[Index], *, margin: bool) -> Index:
         """Return the last entry that can be removed from the log now.
 
         Args:

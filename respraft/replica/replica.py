@@ -230,7 +230,7 @@ class Replica:
         """
         if not self.membership.heeds(sender, incarnation, message):
             return  # The sender is not a member. `check_peer` has told it why.
-        assert not isinstance(message, BusMessage), "the node gives notices to the server"
+        assert not isinstance(message, BusMessage), "the node gives bus messages to the server"
         if isinstance(message, ForwardRequest):
             self._forwarding.on_request(message)
         elif isinstance(message, ForwardRefusal):

@@ -49,20 +49,21 @@ class Snapshots:
         """Up to here, the state on disk survives a crash without the log."""
         self._flushing: SnapshotPoint | None = None  # What `durable` becomes when the flush ends.
         self._under_way = False  # A flush is running, maybe of a state that has been replaced since.
-        self._wanted = self._cut_wanted = self._cut_all = False
+        self._wanted = self._cut_wanted = self._compact_all = False
         self.state_is_wrong = False
         """This state differs from that of other nodes. Until a snapshot replaces it, this node applies
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
         self.installed_index: Index = 0
         """The last entry in the last snapshot that this process has installed; 0: none."""
-        self._cut_log(applier.index)
+        self._compact_log(applier.index)
 
     # Flushing
 
-    def want_flush(self, *, cut_all: bool = True) -> None:
-        """Flush the state soon. `cut_all`: compact the log as far as no peer needs it, without a margin."""
+    def want_flush(self, *, compact_all: bool = True) -> None:
+        """Flush the state soon. `compact_all`: compact the log as far as no peer needs it, without a
+        margin."""
         self._wanted = True
-        self._cut_wanted |= cut_all
+        self._cut_wanted |= compact_all
 
     def flushed(self) -> None:
         """Note that a flush is complete, and compact the log."""
@@ -72,13 +73,13 @@ class Snapshots:
         point, self._flushing = self._flushing, None
         if point is not None:
             self.durable = point
-            self._cut_log(point.index)
+            self._compact_log(point.index)
 
     def flush_due(self) -> Callable[[], None] | None:
         """Begin a flush if one is due. Return the function that completes it on another thread."""
         if self._under_way or not (self._wanted or self._compaction.due):
             return None
-        self._cut_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
+        self._compact_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
         self._compaction.flush_begun()
         flush = self._machine.begin_flush()
         if flush is not None:
@@ -144,8 +145,10 @@ class Snapshots:
     def _applied_point(self) -> SnapshotPoint:
         return SnapshotPoint(self._applier.index, self._applier.term, self._applier.log_time_ms)
 
-    def _cut_log(self, flushed_index: Index) -> None:
+    def _compact_log(self, flushed_index: Index) -> None:
         core = self._core
-        index = self._compaction.cut(flushed_index, core.needed_by_peers(), margin=not self._cut_all)
+        index = self._compaction.compactable_index(
+            flushed_index, core.needed_by_peers(), margin=not self._compact_all
+        )
         if index > core.log.base.index:
             core.compact_to(index)

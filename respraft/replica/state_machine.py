@@ -1,4 +1,4 @@
-"""The state machine protocol: it has the replicated state, and runs the commands of the log on it.
+"""The protocol of a state machine, which has the replicated state and runs the commands of the log on it.
 
 The Redis keyspace is one state machine (`engine/state_machine.py`). The library makes state machines of its
 users' objects (`library/adapter.py`). The replica knows only this Protocol.

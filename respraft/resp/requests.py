@@ -405,9 +405,9 @@ def _split_mixed(parts: list[bytes]) -> tuple[list[list[bytes]], int]:
             break
         if parts[end : end + 1] == [header]:  # Between MULTI and EXEC, many commands may be as long.
             column = parts[start : start + _UNIFORM_MAX * lines : lines]
-            alike = min(column.count(header), (len(parts) - start) // lines)
-            if column[:alike].count(header) == alike:
-                end = start + alike * lines
+            uniform = min(column.count(header), (len(parts) - start) // lines)
+            if column[:uniform].count(header) == uniform:
+                end = start + uniform * lines
                 block = parts[start:end]
                 del block[::lines]
                 bulks += block

@@ -90,7 +90,7 @@ class Server:
         self.limited_log = LimitedLog(time.monotonic, logging.getLogger("respraft.clients"))
         self.scheduler = Scheduler(loop.call_soon)
         self.long_work = LongWork(self.scheduler)
-        self.bus = node.notices = Bus(node.notify)
+        self.bus = node.bus_receiver = Bus(node.notify)
         self.effects = node.effects = EffectQueue(
             want=node.machine.want_effects,
             call_soon=loop.call_soon,

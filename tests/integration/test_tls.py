@@ -121,7 +121,7 @@ def test_the_command_line_uses_tls_with_a_user_for_backups(
     for password in ("", "secret"):
         said = refused("backup", place, backup, REDISCLI_AUTH=password)
         assert f"Write rediss://{place}" in said
-    assert "Name the file of its authority" in refused("backup", f"rediss://{place}", backup)
+    assert "Name the file of its certificate authority" in refused("backup", f"rediss://{place}", backup)
     trusts = {"SSL_CERT_FILE": str(files.authorities), "REDISCLI_AUTH": "secret"}
     done("backup", "--user", "saver", f"rediss://{place}", backup, **trusts)
     assert backup.exists()

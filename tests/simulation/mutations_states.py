@@ -120,7 +120,7 @@ def _cut_without_a_flush() -> Sequence[Replacement]:
     def flush_due(self: Snapshots) -> Any:
         if self._compaction.due:
             self._compaction.flush_begun()
-            self._cut_log(self._applier.index)
+            self._compact_log(self._applier.index)
 
     return [(Snapshots, "flush_due", flush_due)]
 

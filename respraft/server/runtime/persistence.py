@@ -31,5 +31,5 @@ class Persistence:
 
     def flush_soon(self) -> None:
         """Flush the state without waiting for it, and compact no more of the log than usual."""
-        self._node.replica.snapshots.want_flush(cut_all=False)
+        self._node.replica.snapshots.want_flush(compact_all=False)
         self._node.driver.wake()

@@ -75,7 +75,7 @@ class RedisServer:
         return connection
 
     def key_events(self) -> list[KeyEvent]:
-        """Return the key events since the last call, in order. The first call subscribes."""
+        """Return the keyspace notifications since the last call, in order. The first call subscribes."""
         if self._subscriber is None:
             self.run([b"CONFIG", b"SET", b"notify-keyspace-events", b"EA"])
             self._subscription.connect(str(self._path))

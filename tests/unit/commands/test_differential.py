@@ -1,4 +1,5 @@
-"""The same commands on a real redis-server 7.0 and on our machine give the same bytes and key events.
+"""The same commands on a real redis-server 7.0 and on our state machine give the same replies and keyspace
+notifications.
 
 Three kinds of proof: scripts (`differential/`) that go through each command's options and errors by hand;
 sequences that hypothesis makes up, always the same ones; and COMMAND INFO and COMMAND DOCS.
@@ -42,7 +43,7 @@ from tools.published import NEWER
 pytestmark = pytest.mark.requires_tool("redis-server")
 
 CLOCK_TOLERANCE_MS: Final = 60_000
-"""Two commands of one sequence run on the two sides within this time. All deadlines are farther apart."""
+"""Two commands of one sequence run on the two sides within this time. All expire times are farther apart."""
 
 TIMED_MS: Final = {b"TTL": 1000, b"EXPIRETIME": 1000, b"PTTL": 1, b"PEXPIRETIME": 1}
 UNORDERED: Final = (
@@ -55,7 +56,7 @@ DEFAULT_SETTINGS: Final = [
     *[
         word.encode()
         for name, value in DEFAULTS.items()
-        # Redis has no RAFT.WATCH, and letters for key events.
+        # Redis has no RAFT.WATCH, and letters for keyspace notifications.
         if name not in ("watch-history-max-revisions", "notify-keyspace-events")
         for word in (name, str(value))
     ],
@@ -63,7 +64,8 @@ DEFAULT_SETTINGS: Final = [
 
 NIL: Final = b"$-1\r\n"
 TIME_OVER: Final = b"*-1\r\n"
-"""What Redis replies to a client that has waited in vain. The server does this here, and not the command."""
+"""What Redis replies to a client whose blocking command timed out. The server does this here, and not the
+command."""
 
 STATE: Final = [
     *(
@@ -110,21 +112,25 @@ def redis() -> Iterator[RedisServer]:
 
 @pytest.fixture(scope="module")
 def valkey() -> Iterator[RedisServer]:
-    """Return a server that has deadlines for the fields of hashes, which Redis 7.0 has not."""
+    """Return a server that has hash field expiry, which Redis 7.0 lacks."""
     with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory), "valkey-server") as server:
         yield server
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 @pytest.mark.parametrize("lines", BLOCKS)
-def test_the_listed_sequences_get_the_replies_of_redis(redis: RedisServer, lines: list[str], protocol: int) -> None:
+def test_the_listed_sequences_get_the_replies_of_redis(
+    redis: RedisServer, lines: list[str], protocol: int
+) -> None:
     compare(redis, [_words(line) for line in lines], protocol)
 
 
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_random_sequences_get_the_replies_of_redis(redis: RedisServer, family: str, data: st.DataObject) -> None:
+def test_random_sequences_get_the_replies_of_redis(
+    redis: RedisServer, family: str, data: st.DataObject
+) -> None:
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=1, max_size=40)
     compare(redis, [*data.draw(lines), *STATE])
 
@@ -188,7 +194,9 @@ def test_made_up_sequences_with_other_settings(
     lines=st.lists(st.one_of(FIELD_EXPIRY, FIELD_EXPIRY, HASHES), min_size=1, max_size=40),
 )
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_random_field_expiry_commands_get_the_replies_of_the_reference(valkey: RedisServer, lines: list[list[bytes]]) -> None:
+def test_random_field_expiry_commands_get_the_replies_of_valkey(
+    valkey: RedisServer, lines: list[list[bytes]]
+) -> None:
     fields = [b"FIELDS", b"3", b"f", b"g", b"h"]
     compare(valkey, [*lines, *STATE, *[[b"HPEXPIRETIME", key, *fields] for key in KEY_NAMES]])
 
@@ -213,7 +221,7 @@ def test_stream_nodes_end_where_those_of_redis_do(redis: RedisServer, seed: int)
 
 @pytest.mark.parametrize("spec", DATA_COMMANDS, ids=_spec_name)
 def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, spec: Definition) -> None:
-    """Whatever the number of words, the reply is the same, mostly that it is the wrong number."""
+    """Whatever the number of arguments, the reply is the same, mostly that it is the wrong number."""
     for count in range(8):
         compare(redis, [[spec.name, *[b"1"] * count]])
 
@@ -264,7 +272,7 @@ def _run(keyspace: Keyspace, args: list[bytes], database: int) -> Any:
 
 
 def key_events(keyspace: Keyspace) -> list[KeyEvent]:
-    """Return the key events of all commands so far, as Redis publishes them."""
+    """Return the keyspace notifications of all commands so far, as Redis publishes them."""
     published = [effect for effect in keyspace.effects if effect.kind != DATABASE_CHANGED]
     return [(effect.database, effect.event, effect.key) for effect in published]
 

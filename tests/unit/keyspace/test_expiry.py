@@ -1,4 +1,5 @@
-"""Keys and fields of hashes vanish at their deadlines, in bounded steps, and the expiry index stays exact."""
+"""Keys and fields of hashes vanish at their expire times, in bounded steps, and the expiry index stays
+exact."""
 
 from collections.abc import Iterator
 
@@ -34,11 +35,11 @@ REVISION = 7
 def put_fields(
     database: Database, key: bytes, fields: dict[bytes, int], expire_at: int = NO_EXPIRE_TIME
 ) -> None:
-    """Let a key hold a small hash whose fields have deadlines."""
+    """Let a key hold a small hash whose fields have a TTL."""
     new = Hash(database, 0, b"")
-    for field, field_deadline in fields.items():
+    for field, field_expire_at in fields.items():
         new.put(field, b"")
-        new.set_expiry(field, field_deadline)
+        new.set_expiry(field, field_expire_at)
     database.put(key, encode_record(HASH, expire_at, REVISION, new.value), database.get(key))
 
 
@@ -52,7 +53,7 @@ class ExpiryMachine(RuleBasedStateMachine):
         self.database = self.keyspace.databases[0]
         self.now_ms = 1000
         self.model: dict[bytes, tuple[int, dict[bytes, int]]] = {}
-        """Deadline of each key, and of the fields that it has; NEVER for none."""
+        """Expire time of each key, and of the fields that it has; NEVER for none."""
 
     def expire_at(self, milliseconds: int) -> int:
         return self.now_ms + milliseconds if milliseconds else NO_EXPIRE_TIME
@@ -95,11 +96,11 @@ class ExpiryMachine(RuleBasedStateMachine):
 
     def expected_index(self) -> Iterator[tuple[int, bytes]]:
         for key, (expire_at, fields) in self.model.items():
-            field_deadline = min(fields.values(), default=NEVER)
+            field_expire_at = min(fields.values(), default=NEVER)
             if expire_at != NEVER:
                 yield expire_at, placed(key)
-            if field_deadline < expire_at:
-                yield field_deadline, placed(key)
+            if field_expire_at < expire_at:
+                yield field_expire_at, placed(key)
 
     @invariant()
     def content_is_right(self) -> None:

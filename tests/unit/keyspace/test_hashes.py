@@ -107,14 +107,14 @@ def _new() -> Hash:
 
 
 def test_the_value_does_not_depend_on_earlier_expire_times() -> None:
-    """Nodes compare their rows, and other releases change deadlines in another way."""
+    """Nodes compare their rows, and other releases change expire times in another way."""
     values = []
-    for first_deadlines in ((), (5,), (20,), (20, 5)):
+    for earlier_expiries in ((), (5,), (20,), (20, 5)):
         fields = _new()
         for name in (b"a", b"b", b"c"):
             fields.put(name, b"value")
         fields.set_expiry(b"b", 10)
-        for expire_at in (*first_deadlines, 15):
+        for expire_at in (*earlier_expiries, 15):
             fields.set_expiry(b"a", expire_at)
         values.append(fields.value)
     assert values == values[:1] * len(values)

@@ -179,15 +179,15 @@ def test_an_unknown_peer_learns_nothing_about_the_cluster(
     kept, told, answers = refused(dialing(own, to=to), acceptor)
     assert kept.code == (WRONG_SECRET if secret else code)
     assert told.code == (WRONG_SECRET if secret else NOT_WELCOME)
-    # Another cluster gives another stranger the same answer, byte for byte.
+    # Another cluster gives another unknown peer the same answer, byte for byte.
     other = accepting(introduction(5, cluster_id="x", incarnation=1), check=objecting("x"), secret=secret)
     assert refused(dialing(introduction(9, cluster_id="y"), to=5), other)[2] == answers
 
 
 def test_an_unknown_peer_at_the_address_of_a_member_learns_nothing() -> None:
-    dialer, stranger = dialing(check=objecting("its disk was lost")), accepting()
-    sent = stranger.feed(dialer.start())
-    refusal = dialer.feed(stranger.feed(dialer.feed(sent)))
+    dialer, unknown_peer = dialing(check=objecting("its disk was lost")), accepting()
+    sent = unknown_peer.feed(dialer.start())
+    refusal = dialer.feed(unknown_peer.feed(dialer.feed(sent)))
     assert dialer.refusal == Refusal(NOT_WELCOME, "its disk was lost", by_peer=False)
     assert refusal == encode_refused(NOT_WELCOME, "")
 

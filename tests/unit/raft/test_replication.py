@@ -206,18 +206,20 @@ def test_a_follower_with_a_slow_disk_is_not_in_the_fast_majority() -> None:
     assert [each.to for each in cluster.mail] == [3]
 
 
-@pytest.mark.parametrize("reason", ["clients wait there", "a large entry", "many entries", "a handover"])
+@pytest.mark.parametrize(
+    "reason", ["clients wait there", "a large entry", "many entries", "a leadership transfer"]
+)
 def test_entries_accumulate_only_while_nobody_waits_for_them(reason: str) -> None:
     cluster, leader = gathering()
     if reason == "clients wait there":
         leader.node.expect_commit(3, leader.node.last_index + 1)
-    elif reason == "a handover":
+    elif reason == "a leadership transfer":
         leader.propose(b"a")
         leader.node.transfer_leadership(3)
         leader.turn()
     if reason == "many entries":
         leader.propose(*[b"a"] * (GATHERED_MAX + 1))
-    elif reason != "a handover":
+    elif reason != "a leadership transfer":
         leader.propose(bytes(LARGE_ENTRY_BYTES) if reason == "a large entry" else b"a")
     assert len(appends(cluster, 3)) == 1
 

@@ -45,28 +45,28 @@ def test_bytes_are_counted_before_compression() -> None:
 
 def test_a_margin_of_entries_or_bytes_is_kept_whichever_is_less() -> None:
     by_entries = compaction(keep_entries=100)
-    assert by_entries.cut(4000, [], margin=True) == 3900
-    kept = 4000 - compaction(keep_bytes=1 << 20).cut(4000, [], margin=True)
+    assert by_entries.compactable_index(4000, [], margin=True) == 3900
+    kept = 4000 - compaction(keep_bytes=1 << 20).compactable_index(4000, [], margin=True)
     assert (1 << 20) <= kept * (1000 + ENTRY_BYTES) < (1 << 20) + MARK_ENTRIES * 2000
-    assert compaction(keep_entries=100).cut(4000, [], margin=False) == 4000
-    assert compaction(keep_entries=100_000).cut(4000, [], margin=True) <= 0
+    assert compaction(keep_entries=100).compactable_index(4000, [], margin=False) == 4000
+    assert compaction(keep_entries=100_000).compactable_index(4000, [], margin=True) <= 0
 
 
 def test_what_followers_and_transfers_need_is_kept_within_a_limit() -> None:
     policy = compaction(keep_entries=0)
-    assert policy.cut(4000, [3990, 3000], margin=True) == 3000
+    assert policy.compactable_index(4000, [3990, 3000], margin=True) == 3000
     policy.transfer_begun(3, 2500)
-    assert policy.cut(4000, [3990], margin=True) == 2500
+    assert policy.compactable_index(4000, [3990], margin=True) == 2500
     policy.transfer_ended(3)
-    assert policy.cut(4000, [3990], margin=True) == 3990
+    assert policy.compactable_index(4000, [3990], margin=True) == 3990
     limited = compaction(keep_entries=0, keep_bytes_max=1 << 20)
     limited.transfer_begun(3, 100)
-    assert limited.cut(4000, [3990, 200], margin=True) == 3990
+    assert limited.compactable_index(4000, [3990, 200], margin=True) == 3990
 
 
 def test_the_number_of_marks_is_limited() -> None:
     policy = compaction(keep_entries=0)
-    policy.cut(4000, [], margin=True)
+    policy.compactable_index(4000, [], margin=True)
     assert len(policy._mark_indexes) == len(policy._mark_bytes) == 1
 
 

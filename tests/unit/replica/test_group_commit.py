@@ -64,7 +64,7 @@ def test_after_each_wasted_hold_more_batches_leave_at_once() -> None:
 
 
 def test_two_groups_of_clients_become_one() -> None:
-    """Without holds, two groups of clients would alternate for ever."""
+    """Without holds, two groups of clients would alternate forever."""
     cluster = Cluster()
     leader = cluster.leader()
     for client in range(4):

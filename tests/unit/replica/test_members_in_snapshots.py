@@ -7,7 +7,7 @@ from tests.unit.replica.cluster import Cluster, Node
 from tests.unit.replica.test_membership import applied, change, linked, member
 
 
-def cut_all(cluster: Cluster, leader: Node) -> None:
+def compact_all(cluster: Cluster, leader: Node) -> None:
     """Cut a leader's log, although other nodes need the entries."""
     leader.machine.flush()
     leader.core.compact_to(leader.core.status().applied_index)
@@ -19,7 +19,7 @@ def test_a_new_node_can_get_a_snapshot_from_before_it_was_added() -> None:
     cluster = Cluster()
     leader = cluster.leader()
     cluster.ask(leader.id, "SET k old")
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     snapshot = cluster.take_snapshot(leader, 4)
     newcomer = cluster.newcomer(4)
     assert change(cluster, leader.id, AddMember(member(4))) == ChangeDone(4, "", "")
@@ -39,7 +39,7 @@ def test_a_node_that_was_removed_while_it_was_away_learns_it_from_a_snapshot() -
     leader, away = cluster.leader(), cluster.followers()[0]
     cluster.lose = lambda sent: away.id in (sent.to, sent.sender)
     assert change(cluster, leader.id, RemoveMember(away.id)) == ChangeDone(0, "", "")
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     snapshot = cluster.take_snapshot(leader, away.id)
     cluster.lose = lambda sent: False
     assert cluster.install(away, snapshot)
@@ -56,7 +56,7 @@ def test_the_session_of_a_removed_node_does_not_come_back_with_a_snapshot() -> N
     cluster.ask(removed.id, "SET k v")
     cluster.lose = lambda sent: behind.id in (sent.to, sent.sender)
     assert change(cluster, leader.id, RemoveMember(removed.id)) == ChangeDone(0, "", "")
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     snapshot = cluster.take_snapshot(leader, behind.id)
     cluster.lose = lambda sent: False
     assert behind.replica._applier.sessions.of(removed.id) is not None

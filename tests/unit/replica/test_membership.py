@@ -145,9 +145,8 @@ def test_a_removed_follower_tells_its_clients() -> None:
     assert gone.replica.status().removed
     assert cluster.ask(gone.id, "SET k w") == [Refusal.NO_CLUSTER]
     assert cluster.ask(gone.id, "GET k") == [Refusal.NO_CLUSTER]
-    cluster.advance(
-        50
-    )  # The other follower has no waiting clients, so it learns of the commit with the next tick.
+    # The other follower has no waiting clients, so it learns of the commit with the next tick.
+    cluster.advance(50)
     for node in (leader, other):
         assert applied(node).removed_ids == (gone.id,)
         assert gone.id not in (node.targets or {})
@@ -342,8 +341,8 @@ def test_which_peers_are_accepted() -> None:
     assert check(newer) is None, "a member of a configuration that has not come here yet"
     foreign = check(PeerIdentity(2, 102, False, 77))
     assert foreign is not None and "another cluster" in foreign.text
-    stranger = check(PeerIdentity(9, 109, True, 0))
-    assert stranger is not None and "RAFT.CLUSTER JOIN" in stranger.text and not stranger.removed
+    unknown_peer = check(PeerIdentity(9, 109, True, 0))
+    assert unknown_peer is not None and "RAFT.CLUSTER JOIN" in unknown_peer.text and not unknown_peer.removed
 
 
 def test_a_chosen_id_is_higher_than_all_used_ids() -> None:

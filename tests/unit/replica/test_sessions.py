@@ -181,7 +181,7 @@ def test_an_entry_that_reached_one_follower_before_the_leader_crashed_is_applied
     proposer, other = cluster.followers()
     cluster.lose = lambda sent: sent.to == proposer.id and sent.sender == leader.id
     cluster.submit(proposer.id, "c", ["INCR n"])
-    cluster.settle()  # The leader and the other follower commit it. The origin does not know.
+    cluster.settle()  # The leader and the other follower commit it. The proposer does not know.
     assert proposer.replies("c") == []
     cluster.crash(leader.id)
     cluster.lose = lambda sent: False

@@ -5,7 +5,7 @@ from respraft.replica.message import ForwardRequest
 from tests.unit.replica.cluster import Cluster, Node
 
 
-def cut_all(cluster: Cluster, leader: Node) -> None:
+def compact_all(cluster: Cluster, leader: Node) -> None:
     """Cut a leader's log, although other nodes need the entries."""
     leader.machine.flush()
     leader.core.compact_to(leader.core.status().applied_index)
@@ -25,7 +25,7 @@ def catch_up(cluster: Cluster) -> None:
 
 
 def test_a_session_that_a_snapshot_contains_is_used() -> None:
-    """The leader appends no second OPEN with the same nonce, so the node could wait for it for ever."""
+    """The leader appends no second OPEN with the same nonce, so the node could wait for it forever."""
     cluster = Cluster()
     leader, proposer = cluster.leader(), cluster.followers()[0]
     cluster.crash(proposer.id)
@@ -36,7 +36,7 @@ def test_a_session_that_a_snapshot_contains_is_used() -> None:
     session = leader.replica._applier.sessions.of(proposer.id)
     assert session is not None and session.nonce == proposer.replica.identity.nonce
     assert proposer.replica.status().session == 0
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     catch_up(cluster)
     assert proposer.replica.counters.snapshots_installed == 1
     assert proposer.replica.status().session == session.number
@@ -56,7 +56,7 @@ def test_a_batch_of_an_earlier_leader_that_gets_a_snapshot_is_applied_once() -> 
     new = next(node for node in others if node.core.leader == node.id)
     cluster.until(lambda: new.core.commit_index == new.core.last_index)
     assert cluster.ask(new.id, "INCR n") == [1]
-    cut_all(cluster, new)
+    compact_all(cluster, new)
     catch_up(cluster)
     assert old.replica.counters.snapshots_installed == 1
     assert old.replies("late") == [2]

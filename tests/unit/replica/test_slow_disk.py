@@ -37,7 +37,7 @@ def test_a_leader_appends_no_batches_while_too_much_waits_for_its_disk() -> None
 
 
 def test_a_refused_batch_is_not_sent_again_and_again() -> None:
-    """The origin sends it again once, and then after an election timeout."""
+    """The proposer sends it again once, and then after an election timeout."""
     cluster = Cluster(raft=RaftConfig(entry_cache_bytes=0, unwritten_bytes_max=LIMIT, pack_bytes_min=1 << 20))
     leader, proposer = cluster.leader(), cluster.followers()[0]
     leader.disk_held = True

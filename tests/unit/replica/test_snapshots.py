@@ -20,11 +20,11 @@ def left_behind(cluster: Cluster, *lines: str) -> Node:
     cluster.lose = lambda sent: sent.to == follower.id and is_append(sent)
     for line in lines or ("SET key old", "SET key new"):
         assert cluster.ask(leader.id, line) != []
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     return follower
 
 
-def cut_all(cluster: Cluster, leader: Node) -> None:
+def compact_all(cluster: Cluster, leader: Node) -> None:
     """Cut a leader's log, although a follower needs the entries, as if they were too large to keep."""
     leader.machine.flush()
     leader.core.compact_to(leader.core.status().applied_index)
@@ -72,7 +72,7 @@ def test_clients_of_a_batch_in_the_snapshot_are_told_that_the_reply_is_lost() ->
     cluster.submit(follower.id, "writer", ["INCR counter"])
     cluster.settle()
     assert cluster.ask(leader.id, "GET counter") == [b"1"]
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     assert follower.replies("writer") == []
     catch_up(cluster)
     assert follower.replies("writer") == [Refusal.REPLY_LOST]
@@ -90,7 +90,7 @@ def test_a_batch_that_is_not_in_the_snapshot_is_sent_again_and_applied_once() ->
     cluster.submit(follower.id, "writer", ["INCR counter"])
     cluster.settle()
     cluster.ask(leader.id, "SET key new")
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     catch_up(cluster)
     assert follower.replica.counters.snapshots_installed == 1
     assert follower.replies("writer") == [1]
@@ -106,7 +106,7 @@ def test_a_batch_that_is_in_the_snapshot_and_was_sent_again_is_applied_once() ->
     session = follower.replica.status().session
     payloads = [batch.payload(session, 0) for batch in follower.replica._proposer._outstanding]
     again = ForwardRequest(follower.id, leader.core.term, session, payloads)
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     catch_up(cluster)
     leader.replica.receive(follower.id, follower.incarnation, again)
     cluster.settle()
@@ -124,7 +124,7 @@ def test_if_the_snapshot_has_another_session_the_outcome_is_unknown() -> None:
     request = ForwardRequest(follower.id, leader.core.term, 0, [open_payload(follower.id, 999)])
     leader.replica.receive(follower.id, follower.incarnation, request)
     cluster.settle()
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     catch_up(cluster)
     assert follower.replies("writer") == [Refusal.OUTCOME_UNKNOWN]
     assert cluster.ask(follower.id, "INCR counter") == [2], "it was applied, and is not sent again"
@@ -151,7 +151,7 @@ def test_a_read_that_needed_a_log_entry_runs_again_if_the_entry_is_in_the_snapsh
     cluster.settle()
     assert follower.replica.status().outstanding == 1
     cluster.ask(leader.id, "SET key new")
-    cut_all(cluster, leader)
+    compact_all(cluster, leader)
     catch_up(cluster)
     assert follower.replica.counters.snapshots_installed == 1
     assert follower.replies("reader") == [0, b"new"]

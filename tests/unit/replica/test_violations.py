@@ -156,12 +156,12 @@ def test_answers_to_messages_that_a_leader_never_sent_are_refused() -> None:
 
 def test_a_node_that_is_not_a_member_may_only_send_messages_of_leaders() -> None:
     follower, leader = follower_and_leader()
-    stranger, term = 9, leader.core.term
-    leader.replica.receive(stranger, 109, ForwardRequest(stranger, term, 0, []))
-    leader.replica.receive(stranger, 109, AppendResponse(stranger, term + 5, 1, 0, 0, 0))
-    assert leader.core.term == term, "an answer of a stranger is no reason to step down"
-    follower.replica.receive(stranger, 109, HeartbeatRequest(stranger, term + 5, 0, 1, WALL_MS))
-    assert follower.core.leader == stranger, "the configuration with it may not have arrived here"
+    unknown_peer, term = 9, leader.core.term
+    leader.replica.receive(unknown_peer, 109, ForwardRequest(unknown_peer, term, 0, []))
+    leader.replica.receive(unknown_peer, 109, AppendResponse(unknown_peer, term + 5, 1, 0, 0, 0))
+    assert leader.core.term == term, "an answer of an unknown peer is no reason to step down"
+    follower.replica.receive(unknown_peer, 109, HeartbeatRequest(unknown_peer, term + 5, 0, 1, WALL_MS))
+    assert follower.core.leader == unknown_peer, "the configuration with it may not have arrived here"
 
 
 def test_a_change_to_invalid_addresses_is_refused() -> None:

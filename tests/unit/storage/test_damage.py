@@ -83,7 +83,7 @@ def test_flipped_bits_in_the_manifest(sound: tuple[Path, list[Entry]], tmp_path:
     data = sound[0]
     manifest = next((data / "raft").glob("MANIFEST-*"))
     for position in range(manifest.stat().st_size):
-        for bit in (position % 8, 2):  # Bit 2 turns type 1 into 5, on which RocksDB would loop for ever.
+        for bit in (position % 8, 2):  # Bit 2 turns type 1 into 5, on which RocksDB would loop forever.
             opens_whole(flipped(data, tmp_path, manifest.name, position, bit), sound[1])
 
 

@@ -1,4 +1,4 @@
-"""Made-up commands on bitmaps, right and wrong."""
+"""Random commands on bitmaps, right and wrong."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Made-up commands of each family."""
+"""Random commands of each command group."""
 
 from typing import Final
 

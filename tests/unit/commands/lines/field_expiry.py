@@ -1,4 +1,4 @@
-"""Made-up commands on the deadlines of hash fields, right and wrong. Times are far away, or past."""
+"""Random commands on the TTLs of hash fields, right and wrong. Times are far away, or past."""
 
 from typing import Final
 

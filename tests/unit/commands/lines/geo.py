@@ -1,4 +1,4 @@
-"""Made-up geo commands, right and wrong."""
+"""Random geo commands, right and wrong."""
 
 from typing import Final
 

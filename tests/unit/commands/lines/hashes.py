@@ -1,4 +1,5 @@
-"""Made-up commands on hashes, right and wrong. Random choices are left out, unless they choose everything."""
+"""Random commands on hashes, right and wrong. Commands that sample are left out, unless they choose
+everything."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Made-up commands on HyperLogLogs."""
+"""Random commands on HyperLogLogs."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Made-up commands on lists, right and wrong."""
+"""Random commands on lists, right and wrong."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""Made-up commands on sorted sets, right and wrong. Random choices are left out, unless they choose
+"""Random commands on sorted sets, right and wrong. Commands that sample are left out, unless they choose
 everything.
 
 Ranges by member need equal scores, so they have sequences of their own.

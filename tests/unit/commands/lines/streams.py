@@ -1,4 +1,4 @@
-"""Made-up commands on streams and their consumer groups, right and wrong.
+"""Random commands on streams and their consumer groups, right and wrong.
 
 No id comes from the clock, none ends with the highest sequence (then Redis's error text for the next id is
 a matter of chance), and idle times are either 0 or far from each other, so that no reply depends on

@@ -1,8 +1,8 @@
-"""Made-up commands on strings and on keys of any type, right and wrong.
+"""Random commands on strings and on keys of any type, right and wrong.
 
 Numbers are chosen so that no reply depends on when a command runs: what expires does so in a day or more, or
 at once; and so that no valid command builds a string of more than a few bytes. DBSIZE is left out, as Redis
-counts a key that was set with a deadline in the past.
+counts a key that was set with an expire time in the past.
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Made-up commands that work on values of all types: SORT, OBJECT, MOVE, DUMP and RESTORE."""
+"""Random commands that work on values of all types: SORT, OBJECT, MOVE, DUMP and RESTORE."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""What made-up commands of all families are made of: few keys, awkward values, options in any order."""
+"""What random commands of all command groups are made of: few keys, awkward values, options in any order."""
 
 from typing import Final
 
