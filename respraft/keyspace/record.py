@@ -91,8 +91,6 @@ ORDERS: Final = b"o"
 COUNTS: Final = b"n"
 META: Final = b"m"
 
-DATA: Final = (RECORDS, EXPIRY, VALUES, ELEMENTS, ORDERS)
-"""Kinds of rows that FLUSHDB removes."""
 
 _TYPE: Final = 0x1F
 _REFERENCE_BYTES: Final = 9

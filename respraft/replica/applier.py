@@ -209,7 +209,6 @@ class Applier:
             commands, databases = decoded[1]
         else:  # It was not decoded, or another leader has replaced the entry.
             commands, databases = parse_commands(entry.payload)
-        counters.batches_applied += 1
         counters.commands_applied += len(commands)
         if self._old_configuration and not has_start_counter(self.sessions.nonce(session)):
             self.machine.use_level(FIRST_RELEASE.level)

@@ -67,7 +67,6 @@ class Forwarding:
     def on_request(self, request: ForwardRequest) -> None:
         """Append the payloads of another node, or answer with the expected sequence."""
         core = self._core
-        self._counters.forwards_received += len(request.payloads)
         self._leading.refresh()
         if core.transfer is not None:
             self._leading.transfer.hold(request.sender, request.session)

@@ -53,11 +53,6 @@ class ReadBarrier:
         # Confirmed index, when the request was sent, and its reads.
         self._confirmed: deque[tuple[Index, float, list[CommandGroup]]] = deque()
 
-    @property
-    def waiting(self) -> int:
-        """Return how many groups wait for a barrier."""
-        return len(self._gathering) + len(self._asked) + sum(len(groups) for *_, groups in self._confirmed)
-
     def submit(self, group: CommandGroup) -> None:
         """Let a client's reads wait for the next request."""
         self._gathering.append(group)

@@ -441,7 +441,6 @@ class Replica:
         return ReplicaStatus(
             raft=self._core.status(),
             applied_index=self._applier.index,
-            applied_term=self._applier.term,
             durable=self.snapshots.durable,
             log_time_ms=self._applier.log_time_ms,
             session=self._proposer.session,
@@ -449,7 +448,6 @@ class Replica:
             refused_total=self._proposer.refused_total,
             lost_total=self._proposer.lost_total,
             in_flight_bytes=self._proposer.in_flight_bytes,
-            reads_waiting=self._barrier.waiting,
             transfers_begun=self.leading.transfer.begun_total,
             transfers_done=self.leading.transfer.done_total,
             skew_ms=self._core.clock.skew_ms,

@@ -6,7 +6,7 @@ import msgspec
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.raft.configuration import Configuration
-from respraft.raft.message import Index, Message, NodeId, SnapshotPoint, Term
+from respraft.raft.message import Index, Message, NodeId, SnapshotPoint
 from respraft.raft.ready import LogWrite, RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.message import (
@@ -59,13 +59,11 @@ class Outcome(msgspec.Struct):
 class ReplicaCounters(msgspec.Struct):
     """Totals since the start, for metrics."""
 
-    batches_applied: int = 0
     commands_applied: int = 0
     own_batches: int = 0
     own_commands: int = 0  # Writes of this node's clients that were applied.
     batches_skipped: int = 0
     forwards_sent: int = 0
-    forwards_received: int = 0
     forwards_refused: int = 0
     barriers_asked: int = 0
     reads_answered: int = 0
@@ -96,7 +94,6 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
 
     raft: RaftStatus
     applied_index: Index
-    applied_term: Term
     durable: SnapshotPoint  # Up to here, the state on disk survives a crash without the log.
     log_time_ms: int  # Time of the last applied entry.
     session: Index  # 0: no session is open.
@@ -104,7 +101,6 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     refused_total: int  # Batches that were refused before they were sent to a leader.
     lost_total: int  # Batches whose clients were told that the outcome is unknown.
     in_flight_bytes: int
-    reads_waiting: int
     transfers_begun: int  # Since the start.
     transfers_done: int  # How many of them ended with another leader.
     skew_ms: float  # Largest difference between a known clock and the median.

@@ -13,10 +13,10 @@ from respraft.engine.context import Context
 from respraft.engine.definition import ALL, Definition, Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import (
-    DATA,
     ELEMENTS,
     EXPIRY,
     INLINE_BYTES_MAX,
+    ORDERS,
     RECORDS,
     VALUES,
     decode_record,
@@ -237,7 +237,8 @@ def test_the_keyspace_does_what_a_dict_does(
 def check_rows(disk: MemoryStateStore) -> None:
     """The rows of large values and the expiry index are those of the records, and no others."""
     records = {key[1:]: decode_record(row) for key, row in disk.iterate(RECORDS, b"s")}
-    kinds = {kind: {key[1:]: row for key, row in disk.iterate(kind, kind + b"\xff")} for kind in DATA}
+    data = (RECORDS, EXPIRY, VALUES, ELEMENTS, ORDERS)
+    kinds = {kind: {key[1:]: row for key, row in disk.iterate(kind, kind + b"\xff")} for kind in data}
     large = {key[:1] + record.reference[1:]: record for key, record in records.items() if record.reference}
     whole = {number: record for number, record in large.items() if record.reference[:1] == VALUES}
     assert sorted(kinds[VALUES]) == sorted(whole)
