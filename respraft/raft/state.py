@@ -118,12 +118,10 @@ class RaftState:
         self.peers: dict[NodeId, Progress] = {}  # Sorted by id. Empty unless this node leads.
         self.reads = ReadIndex()
         self.echo_due_ms = inf  # When a tick asks all voters, because the fast ones have not answered.
-        self.transfer: Transfer | None = None  # A leader's leadership transfer in progress.
+        self.transfer: Transfer | None = None  # The leadership transfer in progress.
         self.resigning = False  # This leader was removed and has begun a leadership transfer.
-        # A leadership transfer began in this term, so leases are not valid in it.
-        self.lease_void_term: Term = 0
-        # False: the driver calls `expect_commit` for peers whose clients wait.
-        self.reports_commits_at_once = True
+        self.lease_void_term: Term = 0  # A transfer began in this term, so leases are not valid in it.
+        self.reports_commits_at_once = True  # False: the driver calls `expect_commit` where clients wait.
         self.large_index: Index = 0  # The last large entry that this node appended as a leader.
 
         # Output for the next `Ready`.

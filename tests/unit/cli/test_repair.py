@@ -279,7 +279,9 @@ def test_the_directory_of_a_running_node_or_another_node_is_refused(tmp_path: Pa
     assert read_rejoin(path) is None
 
 
-def test_the_command_refuses_intact_data_unless_the_operator_insists(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_refuses_intact_data_unless_the_operator_insists(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     path = filled(tmp_path / "data")
     file = tmp_path / "respraft.toml"
     file.write_text(config_text(path))

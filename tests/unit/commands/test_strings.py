@@ -62,9 +62,7 @@ def test_an_expire_time_of_now_is_past(keyspace: Keyspace, line: str) -> None:
     "line",
     ["APPEND k 1", "SETRANGE k 0 1", "INCR k", "DECR k", "INCRBY k 1", "DECRBY k 1", "INCRBYFLOAT k 1"],
 )
-def test_an_update_keeps_the_ttl_and_does_not_see_an_expired_value(
-    keyspace: Keyspace, line: str
-) -> None:
+def test_an_update_keeps_the_ttl_and_does_not_see_an_expired_value(keyspace: Keyspace, line: str) -> None:
     keyspace("SET k 5 PX 100")
     keyspace(line)
     assert keyspace("PEXPIRETIME k") == NOON_MS + 100

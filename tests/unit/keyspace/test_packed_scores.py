@@ -33,7 +33,9 @@ def test_minus_zero_becomes_zero() -> None:
     st.lists(st.tuples(MEMBERS, st.sampled_from([0.0, 1.0, 2.0]), st.booleans()), max_size=30),
     st.lists(MEMBERS),
 )
-def test_packed_members_behave_like_a_sorted_list(steps: list[tuple[bytes, float, bool]], absent: list[bytes]) -> None:
+def test_packed_members_behave_like_a_sorted_list(
+    steps: list[tuple[bytes, float, bool]], absent: list[bytes]
+) -> None:
     packed = packed_scores.pack([])
     entries: list[bytes] = []
     for member, score, comes in steps:
