@@ -83,6 +83,10 @@ class Compat:
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
 
+    def has_commands_of(self, level: int) -> bool:
+        """Tell whether a command exists whose definition names this level."""
+        return level <= max(self.level, 1)
+
     def for_acl_file(self) -> "Compat":
         """Return the switches for parsing an ACL file, whose rules always have the order of Redis."""
         return at_level(max(self.level, 2))

@@ -181,6 +181,8 @@ class Definition:
     """Instead of `ELEMENTS_MAX`, for a command that divides its work."""
     level: int = 1
     """Feature level of the cluster from which the command may be used."""
+    earlier_arity: int = 0
+    """The arity below `level`. 0: the command does not exist there."""
     work: int = 0
     """See `work_of`."""
     work_each: int = 0
@@ -208,6 +210,11 @@ class Definition:
     def full_name(self) -> str:
         """Return the name as COMMAND and error texts spell it."""
         return self.name.decode("ascii").lower()
+
+    def level_for(self, args: Args) -> int:
+        """Return the feature level that a call needs."""
+        earlier = self.earlier_arity
+        return 1 if len(args) == earlier or 0 < -earlier <= len(args) else self.level
 
     def work_of(self, args: Args) -> int:
         """Return the work of a call besides what its function counts (`Context.spend`).
@@ -240,6 +247,7 @@ def command(
     kind: Kind | None = None,
     elements_max: int = 0,
     level: int = 1,
+    earlier_arity: int = 0,
     work: int = 0,
     work_each: int = 0,
     batch: BatchFunction | None = None,
@@ -264,6 +272,7 @@ def command(
         kind: Where the command runs. By default the flags WRITE and READONLY decide. A command with neither
             flag is local.
         level: Feature level of the cluster from which the command may be used.
+        earlier_arity: For a command that gets more arguments at `level`: its arity below that level.
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it has a
             batch function. `python -m tests.overload.costly` measures whether it is enough.
         work_each: What each argument beyond the least number adds to it.
@@ -293,6 +302,7 @@ def command(
             elements_max=elements_max,
             checks_arity=checks_arity,
             level=level,
+            earlier_arity=earlier_arity,
             work=work,
             work_each=work_each,
             documentation=documentation,

@@ -77,6 +77,9 @@ class Resolver:
             definition = definition.subcommands.get(args[1].upper())
         if definition is None or definition.function is None:
             return _UNKNOWN
+        # Scripts and RAFT.IF can name a command that older nodes lack. All nodes must refuse it as those do.
+        if definition.level > 1 and not self.users.compat.has_commands_of(definition.level_for(args)):
+            return _MALFORMED if definition.earlier_arity else _UNKNOWN
         # The node that wrote the entry has checked this. If it made a mistake, the others must not stop.
         if not definition.args_min <= len(args) <= definition.args_max:
             return _MALFORMED

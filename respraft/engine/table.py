@@ -80,8 +80,8 @@ class CommandTable:
                 return refusal or unknown_subcommand(definition.name.decode("ascii"), args[1])
             definition = subcommand
         if definition.args_min <= len(args) <= definition.args_max:
-            level = definition.level
-            return definition if level == 1 or self._allows(level) else _not_yet(definition)
+            is_known = definition.level == 1 or self._allows(definition.level_for(args))
+            return definition if is_known else _not_yet(definition)
         return definition.refuse_length(len(args))
 
     def _refusal(self, name: bytes) -> ReplyError | None:
@@ -92,8 +92,9 @@ class CommandTable:
 
 
 def _not_yet(definition: Definition) -> ReplyError:
+    form = " with these arguments" if definition.earlier_arity else ""
     return ReplyError(
         "ERR",
-        f"command '{definition.full_name}' needs feature level {definition.level}. Some nodes of the cluster "
-        "do not support it yet: upgrade them, then retry",
+        f"command '{definition.full_name}'{form} needs feature level {definition.level}. Some nodes of the "
+        "cluster do not support it yet: upgrade them, then retry",
     )

@@ -80,23 +80,30 @@ STATE: Final = [
 ]
 """Commands that show all that a sequence left behind."""
 
-SCRIPTS: Final = sorted(Path(__file__).with_name("differential").glob("*.txt"))
-BLOCKS: Final = [
-    pytest.param(block.splitlines()[1:], id=block.splitlines()[0].removeprefix("# "))
-    for path in SCRIPTS
-    for block in path.read_text(encoding="ascii").strip().split("\n\n")
-]
+
+def blocks_in(pattern):
+    """Return the sequences of commands in some text files. Each has a title, and ends at an empty line."""
+    return [
+        pytest.param(block.splitlines()[1:], id=block.splitlines()[0].removeprefix("# "))
+        for path in sorted(Path(__file__).with_name("differential").glob(pattern))
+        for block in path.read_text(encoding="ascii").strip().split("\n\n")
+    ]
+
+
+def is_in_redis_7_0(definition):
+    return not (definition.documentation or definition.level > 1 or definition.full_name in NEWER)
+
 
 DATA_COMMANDS: Final = [
     command
     for command in CommandTable(KEYSPACE_COMMANDS).commands
-    if not (command.kind is Kind.ANYWHERE or command.documentation or command.full_name in NEWER)
+    if command.kind is not Kind.ANYWHERE and is_in_redis_7_0(command)
 ]
 DOCUMENTED_BY_REDIS: Final = [
     definition
     for command in COMMANDS.commands
     for definition in (command, *command.subcommands.values())
-    if not (definition.subcommands or definition.documentation or definition.full_name in NEWER)
+    if not definition.subcommands and is_in_redis_7_0(definition)
 ]
 
 
@@ -118,11 +125,18 @@ def valkey() -> Iterator[RedisServer]:
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
-@pytest.mark.parametrize("lines", BLOCKS)
+@pytest.mark.parametrize("lines", blocks_in("*.txt"))
 def test_the_listed_sequences_get_the_replies_of_redis(
     redis: RedisServer, lines: list[str], protocol: int
 ) -> None:
     compare(redis, [_words(line) for line in lines], protocol)
+
+
+@pytest.mark.requires_tool("valkey-server")
+@pytest.mark.parametrize("protocol", [RESP2, RESP3])
+@pytest.mark.parametrize("lines", blocks_in("newer/*.txt"))
+def test_what_is_newer_than_redis_7_0_replies_as_valkey(valkey, lines, protocol):
+    compare(valkey, [_words(line) for line in lines], protocol)
 
 
 @pytest.mark.parametrize("family", FAMILIES)

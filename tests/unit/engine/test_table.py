@@ -8,9 +8,11 @@ from respraft.commands.registry import lookup
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
 from respraft.engine.documentation import published
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.table import COMMANDS
+from respraft.storage.state_memory import MemoryStateStore
 
 DEFINITIONS: Final = [
     definition for command in COMMANDS.commands for definition in (command, *command.subcommands.values())
@@ -29,7 +31,7 @@ def test_a_definition_is_what_redis_publishes(definition: Definition) -> None:
     facts = published()[definition.full_name]
     theirs = (facts["arity"], set(facts["flags"]), tuple(facts["keys"]))
     flags = {name for flag, name in FLAG_NAMES.items() if definition.flags & flag}
-    ours = (definition.arity, flags, tuple(definition.keys))
+    ours = (definition.earlier_arity or definition.arity, flags, tuple(definition.keys))
     assert ours == theirs
 
 
@@ -195,3 +197,31 @@ def test_a_command_above_the_feature_level_of_the_cluster_is_refused() -> None:
     assert isinstance(refusal, ReplyError) and "'new' needs feature level 2" in refusal.text
     level = 2
     assert table.check([b"NEW"]) is new
+
+
+def test_only_the_new_arguments_of_a_command_need_its_feature_level():
+    longer = Definition(name=b"OLD", arity=-2, earlier_arity=2, kind=Kind.WRITE, level=3)
+    table = CommandTable([longer], allows=lambda wanted: wanted <= 2)
+    assert table.check([b"OLD", b"k"]) is longer
+    assert "'old' with these arguments needs feature level 3" in table.check([b"OLD", b"k", b"MORE"]).text
+
+
+@pytest.mark.parametrize("command", [[b"NEW", b"k"], [b"OLD", b"k", b"MORE"]])
+@pytest.mark.parametrize(
+    "route", [[b"EVAL", b"return redis.pcall(unpack(ARGV))", b"0"], [b"RAFT.IF", b"k", b"0"], []]
+)
+def test_below_its_feature_level_a_command_fails_on_each_route_as_in_a_release_without_it(route, command):
+    def define(name, arity, **more):
+        return Definition(name=name, arity=arity, kind=Kind.WRITE, function=lambda _ctx, _args: 7, **more)
+
+    def reply(definitions, level):
+        table = CommandTable(definitions)
+        machine = KeyspaceMachine(MemoryStateStore(), lookup=lambda name: table.lookup(name) or lookup(name))
+        machine.use_level(level)
+        return machine.apply(1, 1000, [[*route, *command]], [0], [])[0]
+
+    newer = [define(b"NEW", 2, level=3), define(b"OLD", -2, level=3, earlier_arity=2)]
+    refusal = reply([define(b"OLD", 2)], 2)
+    assert isinstance(refusal, ReplyError)
+    assert reply(newer, 2) == refusal
+    assert reply(newer, 3) == 7
