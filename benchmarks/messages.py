@@ -45,7 +45,7 @@ IDLE_S: Final = 5.0
 """How long the processor time of waiting clients is measured."""
 
 PRODUCERS: Final = (1, 10, CLIENTS)
-"""With 50, the processors are busy: `docs/performance.md` says what follows from this."""
+"""With 50, the processors are busy, so a wake-up also waits for one."""
 
 SUBSCRIBERS: Final = (0, 1, CLIENTS)
 PIPELINES: Final = (1, 16)

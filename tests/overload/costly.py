@@ -35,7 +35,7 @@ SECONDS_MAX: Final = {"script": 0.6, "transaction": 1.3}
 """How long each may take."""
 
 LOOP_S: Final = 0.001
-"""What the loop of `_pace` takes on the machine of `docs/performance.md` while nothing else runs there."""
+"""What the loop of `_pace` takes on the idle host on which the weights were measured."""
 
 TRIES: Final = 3
 """Measure so often what takes too long, because other programs may have disturbed it."""
