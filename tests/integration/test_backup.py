@@ -153,6 +153,7 @@ def described(client: Any) -> Mapping[str, Any]:
     }
 
 
+@pytest.mark.quick
 def test_a_backup_goes_to_standard_output_and_restore_reads_it(cluster: Cluster, tmp_path: Path) -> None:
     with cluster.client(1) as client:
         client.set("key", "value")

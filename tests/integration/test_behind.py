@@ -62,6 +62,7 @@ def test_exec_fails_if_an_absent_key_comes_and_goes_while_exec_is_under_way(
             assert client.get("count") == b"%d" % counted
 
 
+@pytest.mark.quick
 def test_trap_11_exec_fails_after_a_write_that_its_node_has_not_applied(
     steady_cluster: Cluster, connection: Connection
 ) -> None:

@@ -91,6 +91,7 @@ def test_a_new_client_sees_acknowledged_pushes_to_all_keys(clients: Clients) -> 
         assert reply == [[b"high", ENTRY], [b"low", ENTRY]]
 
 
+@pytest.mark.quick
 def test_a_push_on_the_follower_does_not_overtake_an_acknowledged_push(clients: Clients) -> None:
     for command, push, wanted in POPS:
         clients.begin("PING")

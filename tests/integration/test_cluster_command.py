@@ -70,6 +70,7 @@ def launched(directory: Path, port: int) -> Iterator[Launcher]:
             launcher.interrupt()
 
 
+@pytest.mark.quick
 @pytest.mark.requires_tool("redis-cli")
 def test_a_launched_cluster_survives_a_kill_and_keeps_its_data_over_a_restart(tmp_path: Path) -> None:
     directory = tmp_path / "data"

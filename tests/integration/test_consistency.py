@@ -47,6 +47,7 @@ def test_a_write_on_one_node_is_read_on_the_others_at_once(shared_cluster: Clust
     assert [line for lines in asyncio.run(all_lanes()) for line in lines] == []
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("node_id", [1, 2, 3])
 def test_reads_and_writes_of_a_pipeline_run_in_order(shared_cluster: Cluster, node_id: int) -> None:
     key = f"order:{node_id}"

@@ -25,6 +25,7 @@ def falsify(cluster: Cluster, node_id: int, key: bytes, old: bytes, new: bytes) 
     store.close()
 
 
+@pytest.mark.quick
 def test_a_node_with_wrong_data_gets_that_of_the_leader(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=OFTEN).start()
     victim, other = cluster.followers()

@@ -36,6 +36,7 @@ def test_a_flipped_byte_in_the_log_is_refused(cluster: Cluster) -> None:
     _check_that_the_others_go_on(cluster, victim)
 
 
+@pytest.mark.quick
 def test_a_log_cut_short_by_a_crash_is_no_damage(cluster: Cluster) -> None:
     """A torn last write was never acknowledged by this node; a missing synced one would be refused."""
     victim = cluster.followers()[0]

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from redis.cluster import ClusterNode, RedisCluster
 from redis.exceptions import RedisError
 from redis.sentinel import Sentinel
@@ -19,6 +20,7 @@ def _written(client: Any, value: str) -> bool:
         return False
 
 
+@pytest.mark.quick
 def test_a_sentinel_waits_for_the_next_leader(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     leader = cluster.leader()

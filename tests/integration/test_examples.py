@@ -135,6 +135,7 @@ def answers(client: Any) -> bool:
         return False
 
 
+@pytest.mark.quick
 def test_any_redis_client_plays_on_the_leaderboard(board: list[Any]) -> None:
     first, second, third = board
     assert first.execute_command("BOARD.ADD", "chess", "ada", 30) == 30

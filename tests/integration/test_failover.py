@@ -5,6 +5,7 @@ import time
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+import pytest
 import redis
 
 from examples.payments import Once
@@ -48,6 +49,7 @@ def test_increments_count_once_while_leader_after_leader_is_killed(cluster: Clus
         assert_counted_once([on_leader], int(reader.get("leader") or 0))
 
 
+@pytest.mark.quick
 def test_raft_once_executes_each_request_once_though_the_leader_is_killed(cluster: Cluster) -> None:
     leader = cluster.leader()
     client = Once([cluster.nodes[node_id].client_port for node_id in (leader, *cluster.others(leader))])

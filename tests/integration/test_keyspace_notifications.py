@@ -7,6 +7,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from respraft.commands.registry import lookup
 from respraft.config import (
     ClientConfig,
@@ -67,6 +69,7 @@ async def run(config: Config, *lines: str) -> list[bytes]:
     return replies
 
 
+@pytest.mark.quick
 def test_events_are_published_once_even_if_the_log_is_applied_again(tmp_path: Path) -> None:
     config = configuration(tmp_path / "node", "KEA")
     crashed = replace(config, node=replace(config.node, data_dir=tmp_path / "crashed"))

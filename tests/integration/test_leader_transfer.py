@@ -30,6 +30,7 @@ def test_a_leader_that_is_stopped_transfers_leadership_first(steady_cluster: Clu
         assert_counted_once(clients, int(reader.get("n") or 0))
 
 
+@pytest.mark.quick
 def test_raft_transfer_leader_moves_leadership(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     clients = [Incrementer(cluster, "n", home) for home in cluster.nodes]

@@ -89,6 +89,7 @@ def steady_nodes(tmp_path: Path) -> Iterator[Nodes]:
     nodes.stop()
 
 
+@pytest.mark.quick
 def test_any_node_serves_writes_and_reads(nodes: Nodes) -> None:
     expected = 0
     for round_ in range(30):
@@ -97,6 +98,7 @@ def test_any_node_serves_writes_and_reads(nodes: Nodes) -> None:
         assert [node.read(b"value") for node in nodes.all] == [expected] * 3
 
 
+@pytest.mark.quick
 def test_a_node_shows_itself_and_its_log(nodes: Nodes) -> None:
     assert nodes.all[1].write(b"5") == 5
     nodes.all[1].read(b"value")
@@ -140,6 +142,7 @@ def test_a_command_that_fails_is_an_error_to_its_writer_and_changes_nothing(node
     assert [node.read(b"value") for node in nodes.all] == [5, 5, 5]
 
 
+@pytest.mark.quick
 def test_counting_goes_on_exactly_while_leaders_are_stopped(nodes: Nodes) -> None:
     """Each stop and each lost leader is a pause for the others, and not an error."""
     counted = 0

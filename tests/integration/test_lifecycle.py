@@ -107,6 +107,7 @@ def test_a_node_that_was_away_catches_up(cluster: Cluster) -> None:
         assert client.get("key:4999") == b"4999"
 
 
+@pytest.mark.quick
 def test_status_names_the_leader_and_every_member(shared_cluster: Cluster) -> None:
     leader = shared_cluster.leader()
     reports = {node_id: shared_cluster.status(node_id) for node_id in shared_cluster.nodes}
@@ -137,6 +138,7 @@ def test_a_person_can_read_the_status_in_redis_cli(shared_cluster: Cluster, comm
     )
 
 
+@pytest.mark.quick
 @pytest.mark.requires_tool("redis-cli")
 def test_redis_cli_sets_on_one_node_and_gets_on_another(shared_cluster: Cluster) -> None:
     assert _redis_cli(shared_cluster, 1, "set", "hello", "world") == "OK\n"
@@ -146,6 +148,7 @@ def test_redis_cli_sets_on_one_node_and_gets_on_another(shared_cluster: Cluster)
     assert re.search(r"^redis_version:7\.0\.15\r?$", _redis_cli(shared_cluster, 2, "info"), re.MULTILINE)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("node_id", [1, 2, 3])
 def test_http_pages_answer(shared_cluster: Cluster, node_id: int) -> None:
     assert shared_cluster.http(node_id, "/livez")[0] == 200

@@ -243,6 +243,7 @@ def test_several_nodes_join_at_once_and_get_different_ids(cluster: Cluster) -> N
     assert eventually(lambda: voters(cluster, 1) == {1, 2, 3, 4, 5})
 
 
+@pytest.mark.quick
 def test_an_operator_adds_promotes_and_lists(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     cluster.newcomer(4)

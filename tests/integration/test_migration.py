@@ -84,6 +84,7 @@ def fill(client: Any) -> None:
         other.set("key", "of database 3")
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("name", ["redis-6.2.rdb", "redis-7.2.rdb"])
 def test_rdb_files_of_other_redis_versions_are_imported(
     shared_cluster: Cluster, tmp_path: Path, name: str

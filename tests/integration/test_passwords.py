@@ -25,6 +25,7 @@ def redis_cli(cluster: Cluster, *arguments: str) -> str:
     return (done.stdout + done.stderr).strip()
 
 
+@pytest.mark.quick
 def test_clients_need_the_password_and_nodes_join_with_it(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:

@@ -144,6 +144,7 @@ def test_skipping_asks_first_checks_the_entry_and_saves_its_commands(start):
         assert other.mget("text", "harmless") == [b'a "b"\n\xff', b"x"]
 
 
+@pytest.mark.quick
 def test_a_fatal_exception_names_its_entry(start):
     cluster = start(1)
     send(cluster, 1, ("APPEND", "fatal", "x"))

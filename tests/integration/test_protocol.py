@@ -39,6 +39,7 @@ def read_to_end(connection: socket.socket) -> bytes:
     return received
 
 
+@pytest.mark.quick
 def test_hello_3_changes_the_form_of_replies(shared_cluster: Cluster) -> None:
     with raw(shared_cluster) as connection:
         exchange(connection, b"GET hello3\r\n", b"$-1\r\n")
@@ -54,6 +55,7 @@ def test_hello_3_changes_the_form_of_replies(shared_cluster: Cluster) -> None:
             two.execute_command("HELLO", "4")
 
 
+@pytest.mark.quick
 def test_inline_commands_are_taken(shared_cluster: Cluster) -> None:
     with raw(shared_cluster) as connection:
         exchange(connection, b"PING\r\n", b"+PONG\r\n")
@@ -92,6 +94,7 @@ def test_a_browser_is_cut_off(shared_cluster: Cluster) -> None:
         assert client.get("browser") is None
 
 
+@pytest.mark.quick
 def test_errors_have_the_texts_of_redis(shared_cluster: Cluster) -> None:
     with raw(shared_cluster) as connection:
         exchange(
@@ -121,6 +124,7 @@ def test_each_database_has_its_own_keys(shared_cluster: Cluster) -> None:
         assert zero.get("database") == b"zero"
 
 
+@pytest.mark.quick
 def test_a_pipeline_may_change_databases(shared_cluster: Cluster) -> None:
     with raw(shared_cluster) as connection:
         exchange(
@@ -130,6 +134,7 @@ def test_a_pipeline_may_change_databases(shared_cluster: Cluster) -> None:
         )
 
 
+@pytest.mark.quick
 def test_connections_are_listed_named_and_killed(shared_cluster: Cluster) -> None:
     with shared_cluster.client(1) as client, raw(shared_cluster) as other:
         exchange(other, b"CLIENT SETNAME victim\r\n", b"+OK\r\n")

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+import pytest
+
 from tests.integration.clients import Incrementer, assert_counted_once, assert_no_errors, progress
 from tests.integration.cluster import Cluster, ClusterFactory, Settings, merged
 from tests.integration.eventually import eventually
@@ -91,6 +93,7 @@ def caught_up(cluster: Cluster, node_id: int) -> bool:
     return bool(follower["applied_index"] >= leader["commit_index"] - 100)
 
 
+@pytest.mark.quick
 def test_a_follower_that_lacks_compacted_entries_catches_up_under_load(make_cluster: ClusterFactory) -> None:
     cluster = make_cluster(settings=CUT_OFTEN).start()
     follower = cluster.followers()[0]

@@ -27,6 +27,7 @@ def findings_of_page(cluster: Cluster, node_id: int) -> str:
     return "\n".join(json.loads(cluster.http(node_id, "/status.json")[1])["findings"])
 
 
+@pytest.mark.quick
 def test_a_dead_node_is_shown_with_a_remedy(cluster: Cluster) -> None:
     healthy = respraft("status", address(cluster, 1))
     assert healthy.stdout.startswith("The cluster works"), healthy  # The disk of a busy machine may be slow.

@@ -55,6 +55,7 @@ class Life:
         return all(not read.found or read.sent_ms - self.set_answered_ms <= ms for read in self.reads)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("writer", [1, 2, 3])
 def test_a_key_expires_when_its_ttl_ends(shared_cluster: Cluster, writer: int) -> None:
     for number in range(5):

@@ -26,6 +26,7 @@ def serial_number(cluster: Cluster, files: Files) -> int:
     return hash(ssl.get_server_certificate(address, ca_certs=str(files.authorities)))
 
 
+@pytest.mark.quick
 def test_clients_and_nodes_use_tls(make_cluster: ClusterFactory, files: Files) -> None:
     cluster = make_cluster(settings=files.settings("required")).start()
     for node_id in cluster.nodes:

@@ -82,6 +82,7 @@ def _comparable(args: list[bytes], reply: Any) -> str | list[str]:
     return sorted(text) if args[0].upper() in (*UNORDERED, b"EXEC") else text
 
 
+@pytest.mark.quick
 def test_publish_counts_the_subscribers_of_all_nodes(shared_cluster: Cluster) -> None:
     with (
         shared_cluster.client(1) as one,
@@ -99,6 +100,7 @@ def test_publish_counts_the_subscribers_of_all_nodes(shared_cluster: Cluster) ->
         eventually(lambda: one.publish("news", "hello") == 1)
 
 
+@pytest.mark.quick
 def test_a_watch_continues_on_another_node_without_a_gap(shared_cluster: Cluster) -> None:
     with shared_cluster.client(1) as client, ExitStack() as stack:
 

@@ -59,12 +59,14 @@ def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) ->
     assert {key: found.get(key) for key in strings} == strings
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("name", [FIRST, *LATER])
 def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> None:
     archive = unpacked(name, tmp_path)
     assert run_library(REPOSITORY, archive / "library") == json.loads((archive / "library.json").read_text())
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("name", [FIRST, *COMMITS.values()])
 def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
     warnings = load(unpacked(name, tmp_path) / "respraft.toml").warnings

@@ -139,6 +139,7 @@ def test_what_is_newer_than_redis_7_0_replies_as_valkey(valkey, lines, protocol)
     compare(valkey, [_words(line) for line in lines], protocol)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
@@ -155,11 +156,14 @@ def small_limits() -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_limits")
 @pytest.mark.parametrize("family", ["hashes", "lists", "sets", "sorted sets", "sorted sets by member"])
 @given(data=st.data())
 @settings(max_examples=80, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_sequences_on_rows(redis: RedisServer, family: str, data: st.DataObject) -> None:
+def test_random_sequences_on_rows_get_the_replies_of_redis(
+    redis: RedisServer, family: str, data: st.DataObject
+) -> None:
     compare(redis, [*data.draw(st.lists(FAMILIES[family], min_size=1, max_size=40)), *STATE])
 
 
@@ -170,6 +174,7 @@ def default_settings(redis: RedisServer) -> Iterator[None]:
     redis.run(DEFAULT_SETTINGS)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("default_settings")
 @pytest.mark.parametrize(
     ("family", "prefix"),
@@ -184,7 +189,7 @@ def default_settings(redis: RedisServer) -> Iterator[None]:
 )
 @given(data=st.data())
 @settings(max_examples=80, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_made_up_sequences_with_other_settings(
+def test_random_sequences_with_other_settings_get_the_replies_of_redis(
     redis: RedisServer, family: str, prefix: str, data: st.DataObject
 ) -> None:
     """A setting counts from the next write on."""
@@ -203,6 +208,7 @@ def test_made_up_sequences_with_other_settings(
     compare(redis, [DEFAULT_SETTINGS, first, *others, *encodings, *STATE])
 
 
+@pytest.mark.slow
 @pytest.mark.requires_tool("valkey-server")
 @given(
     lines=st.lists(st.one_of(FIELD_EXPIRY, FIELD_EXPIRY, HASHES), min_size=1, max_size=40),

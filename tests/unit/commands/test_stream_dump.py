@@ -89,6 +89,7 @@ def exchange(redis: RedisServer, commands: list[list[bytes]]) -> tuple[bytes | N
     return dumps
 
 
+@pytest.mark.slow
 @requires_redis
 @given(commands=st.lists(STREAMS, min_size=1, max_size=30))
 @settings(max_examples=200, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
@@ -148,6 +149,7 @@ def small_dump() -> bytes:
     return unseal(dump)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_damaged_streams_are_refused_or_read_whole(seed: int) -> None:
     value = small_dump()

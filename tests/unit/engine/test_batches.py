@@ -100,6 +100,7 @@ def test_a_transaction_does_not_depend_on_whether_its_commands_are_batched(
     assert outcomes[0] == outcomes[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=50)

@@ -309,16 +309,19 @@ def test_a_pipeline_stays_within_the_limits(node, case):
     assert peak_of(node.read if is_read(case) else node.apply, repeated(case)) < PEAK_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", list(filter(is_read, CASES)), ids=name_of)
 def test_reads_inside_an_entry_stay_within_the_limits(node, case):
     assert peak_of(lambda reads: node.apply([], reads), repeated(case)[:150]) < PEAK_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=name_of)
 def test_a_transaction_stays_within_the_limits(node, case):
     assert peak_of(node.apply, [transaction_of(repeated(case))]) < PEAK_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", [case for case in CASES if case.count(" ") < 1000], ids=name_of)
 def test_a_script_stays_within_the_limits(node, case):
     arguments = [word for command in repeated(case) for word in (b"%d" % len(command), *command)]

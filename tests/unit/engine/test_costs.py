@@ -16,6 +16,7 @@ from tests.unit.engine.test_context import Session as ContextSession
 from tests.unit.engine.test_multi import NOON, Session
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "times_max"),
     [
@@ -54,6 +55,7 @@ def test_a_transaction_counts_the_work_of_its_commands_from_a_feature_level_on()
     assert session.run("GET", "k") == b"1"
 
 
+@pytest.mark.slow
 def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scripts() -> None:
     session = Session()
     session.machine.use_level(2)
@@ -127,6 +129,7 @@ def test_each_command_is_measured() -> None:
     assert missing(calls()) == []
 
 
+@pytest.mark.slow
 def test_a_large_value_can_be_restored() -> None:
     session = Session()
     session.run("SADD", "set", *range(50_000))

@@ -50,6 +50,7 @@ def _class(pattern: bytes, byte: int) -> tuple[bool, bytes]:
     return matches != negated, pattern
 
 
+@pytest.mark.slow
 @given(st.text(LETTERS, max_size=12).map(str.encode), st.text(LETTERS, max_size=8).map(str.encode))
 @settings(max_examples=3000)
 def test_same_as_redis(pattern: bytes, key: bytes) -> None:

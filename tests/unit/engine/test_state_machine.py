@@ -190,6 +190,7 @@ def sets(form: str, count: int, amounts: Sequence[str]) -> list[list[bytes]]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "amounts", [["10"], ["1", "20", "300"], ["5", "0", "x", "01", "-1", str(1 << 63), "7"]]
 )

@@ -54,6 +54,7 @@ def test_a_full_batch_of_ordinary_scripts_stays_within_that_limit():
     assert machine_at(3).apply(2, NOON, [], [], reads) == [2_001_000] * 4096
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subcommand", [b"LIST", b"STATS", b"DUMP"])
 def test_each_look_at_all_functions_counts_as_work(subcommand):
     code = LIBRARY + b"".join([FUNCTION % number for number in range(3000)])

@@ -70,6 +70,7 @@ def at_level(level: int) -> Keyspace:
     return keyspace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_made_up_rules_are_refused_or_loaded_as_they_were_meant(seed: int) -> None:
     rng, keyspace, stored = Random(seed), at_level(3), 0
@@ -93,6 +94,7 @@ def test_made_up_rules_are_refused_or_loaded_as_they_were_meant(seed: int) -> No
     assert keyspace.machine.users.unreadable == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [1, 2])
 @pytest.mark.parametrize("seed", range(4))
 def test_what_an_earlier_release_has_damaged_grants_no_more_than_was_meant(seed: int, level: int) -> None:

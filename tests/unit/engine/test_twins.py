@@ -158,6 +158,7 @@ def run_twins(seed, patch):
     assert len({twin.machine.digest() for twin in (plain, *others)}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(0, 18, 3))
 def test_twins_agree(seed, monkeypatch):
     with rows_soon():

@@ -130,6 +130,7 @@ def test_a_batch_of_sets_after_a_restart_deletes_the_rows_of_what_it_replaces(be
     assert node.rows_of_large_values() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_evictions_flushes_and_undone_transactions_change_no_reply_and_no_row(seed):
     rng = random.Random(seed)

@@ -291,6 +291,7 @@ def test_a_write_that_fails_is_told_to_the_next_run_and_to_a_flush_and_nothing_o
     assert layered.read("GET a") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rocks", [False, True])
 def test_reads_are_right_while_threads_write_and_flush(rocks: bool, tmp_path: Path) -> None:
     below: StateStore = MemoryStateStore()

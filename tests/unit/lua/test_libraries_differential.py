@@ -96,6 +96,7 @@ def test_lines(redis: RedisServer, ours: Interpreter, lines: list[str]) -> None:
     compare(redis, ours, lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", CALLS)
 @given(data=st.data())
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])

@@ -81,12 +81,14 @@ def _run(call: str, free_bytes: int, *words: bytes) -> tuple[object, list[int]]:
     return result, host.sizes
 
 
+@pytest.mark.slow
 def test_generated_programs_end_the_same_way_everywhere() -> None:
     replies = " ".join(reply for reply, _, _ in compare(0, 15))
     for limit in ("too much memory", "too much work", ": stack overflow", "C stack overflow"):
         assert limit in replies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", CALLS)
 def test_an_allocation_may_fail_at_each_point_of_a_call(call: str) -> None:
     whole, _ = _run(call, BYTES_MAX, b"0")

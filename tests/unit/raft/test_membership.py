@@ -402,6 +402,7 @@ def test_a_learner_that_has_caught_up_gets_its_vote_in_one_step() -> None:
 # Crashes during a change.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", range(60))
 def test_a_change_is_completed_or_undone_whenever_the_leader_dies(steps: int) -> None:
     """The change is from {1,2,3} to {2,4}. The leader stops for good after `steps` deliveries and writes."""

@@ -320,6 +320,7 @@ class Run:
         return [self.cluster[member.id] for member in configuration.members]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", range(10))
 def test_random_runs_keep_the_invariants(block: int) -> None:
     answered = entries = installs = changes = 0

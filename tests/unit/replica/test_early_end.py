@@ -1,5 +1,7 @@
 """A log entry that ends early: the commands behind run in later entries, and clients notice nothing."""
 
+import pytest
+
 from respraft.resp.replies import OK
 from tests.unit.replica.cluster import Cluster, Node
 
@@ -18,6 +20,7 @@ def copies(name: str) -> list[str]:
     return [f"SUNIONSTORE {name}{number} s" for number in range(COPIES)]
 
 
+@pytest.mark.slow
 def test_a_long_pipeline_gets_all_replies_in_order() -> None:
     cluster, follower = filled()
     commands = ["SET n 0"]
@@ -32,6 +35,7 @@ def test_a_long_pipeline_gets_all_replies_in_order() -> None:
     assert len({node.machine.digest() for node in cluster.live()}) == 1
 
 
+@pytest.mark.slow
 def test_others_need_not_wait_for_a_client_with_much_work() -> None:
     cluster, follower = filled()
     cluster.submit(follower.id, "greedy", copies("a"))
@@ -44,6 +48,7 @@ def test_others_need_not_wait_for_a_client_with_much_work() -> None:
     assert follower.replica.status().in_flight_bytes == 0
 
 
+@pytest.mark.slow
 def test_the_rest_is_executed_once_although_the_leader_dies() -> None:
     cluster, follower = filled()
     cluster.submit(follower.id, "client", [line for copy in copies("c") for line in (copy, "INCR n")])

@@ -108,6 +108,7 @@ def test_the_level_stays_while_a_removed_node_with_an_older_release_still_gets_t
     assert leader.replica.status().level == 2
 
 
+@pytest.mark.slow
 def test_a_transaction_counts_for_what_the_level_at_its_place_in_the_log_says() -> None:
     cluster = Cluster()
     leader = cluster.leader()

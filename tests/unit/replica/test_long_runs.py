@@ -2,6 +2,8 @@
 
 from functools import partial
 
+import pytest
+
 from respraft.engine.state_machine import KeyspaceMachine
 from tests.unit.replica import cluster as clusters
 
@@ -45,6 +47,7 @@ def test_a_run_ends_when_the_write_buffer_is_full(monkeypatch):
     assert max(runs) <= BUFFER_BYTES // VALUE_BYTES
 
 
+@pytest.mark.slow
 def test_a_run_ends_after_the_work_of_a_full_entry():
     def longest_run(members):
         setup = [b"SADD", b"set", *[b"m%d" % number for number in range(members)]]

@@ -67,6 +67,7 @@ def fields_of(message: type[msgspec.Struct]) -> st.SearchStrategy[list[Any]]:
 HOSTILE = st.sampled_from(CLASSES).flatmap(lambda each: fields_of(each).map(lambda values: (each, values)))
 
 
+@pytest.mark.slow
 @settings(max_examples=100, suppress_health_check=[HealthCheck.too_slow], deadline=None)
 @given(st.lists(st.tuples(st.sampled_from([1, 2, 3]), st.sampled_from([1, 2, 3]), HOSTILE), max_size=8))
 def test_no_message_of_a_member_stops_a_node(

@@ -246,6 +246,7 @@ def test_requests_of_a_client_library_are_parsed(commands: list[list[bytes]], cu
     assert parse(pieces_of(stream, cuts)) == (commands, None)
 
 
+@pytest.mark.slow
 @given(mutated_streams(), st.lists(st.integers(0, 400), max_size=4))
 @settings(max_examples=1000)
 def test_both_parsers_agree(stream: bytes, cuts: list[int]) -> None:

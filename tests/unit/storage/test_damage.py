@@ -56,6 +56,7 @@ def test_flipped_bits_in_the_write_ahead_log(sound: tuple[Path, list[Entry]], tm
     assert not any(outcomes[:-1]), "each of these bytes matters"
 
 
+@pytest.mark.slow
 def test_flipped_bits_in_each_byte_of_a_record(sound: tuple[Path, list[Entry]], tmp_path: Path) -> None:
     """In the header and the data of a record in the middle. Of the type and the length, each bit."""
     data = sound[0]
@@ -67,6 +68,7 @@ def test_flipped_bits_in_each_byte_of_a_record(sound: tuple[Path, list[Entry]], 
             assert not opens_whole(flipped(data, tmp_path, name, position, bit), sound[1])
 
 
+@pytest.mark.slow
 def test_flipped_bits_in_a_table_file(sound: tuple[Path, list[Entry]], tmp_path: Path) -> None:
     """In entries, index and properties. RocksDB ignores some bytes, and then finds all entries."""
     data = sound[0]
@@ -79,6 +81,7 @@ def test_flipped_bits_in_a_table_file(sound: tuple[Path, list[Entry]], tmp_path:
     assert not any(outcomes[10:80]), "entries lie in front, and behind those that were cut off"
 
 
+@pytest.mark.slow
 def test_flipped_bits_in_the_manifest(sound: tuple[Path, list[Entry]], tmp_path: Path) -> None:
     data = sound[0]
     manifest = next((data / "raft").glob("MANIFEST-*"))
@@ -96,6 +99,7 @@ def test_a_truncated_write_ahead_log(sound: tuple[Path, list[Entry]], tmp_path: 
         assert not opens_whole(damaged, sound[1])
 
 
+@pytest.mark.slow
 def test_a_torn_unacknowledged_write_is_no_damage(sound: tuple[Path, list[Entry]], tmp_path: Path) -> None:
     """The mark names the previous write, so the torn one was not acknowledged."""
     data = sound[0]

@@ -88,6 +88,7 @@ _DATABASE_LINES = st.lists(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.requires_tool("redis-server")
 @given(before=_DATABASE_LINES, after=_DATABASE_LINES, together=st.booleans())
 @settings(max_examples=500)
@@ -110,6 +111,7 @@ def test_changes_of_databases_abort_exactly_as_in_redis(
     assert watcher.aborts() == aborts_in_redis(redis)
 
 
+@pytest.mark.slow
 @pytest.mark.requires_tool("redis-server")
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())

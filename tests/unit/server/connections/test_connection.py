@@ -723,6 +723,7 @@ def test_clients_with_many_commands_take_turns() -> None:
     assert {order.count(number) for number in range(3)} == {order.count(0)}
 
 
+@pytest.mark.slow
 def test_a_pass_ends_when_enough_is_parsed() -> None:
     """This also applies to input without commands."""
     owner = FakeOwner()
