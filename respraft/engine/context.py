@@ -101,7 +101,7 @@ class Context:
 
     def allow_writes(self, *, allowed: bool) -> None:
         """Begin or end the writes of a log entry."""
-        self.is_write = allowed
+        self.is_write, self.revision = allowed, 0
         self.keyspace.allow_writes(allowed=allowed)
 
     def undo(self, mark: int) -> None:

@@ -144,7 +144,8 @@ class Executor:
             reply: Reply = function(self.context, args)
             self.budget.charge_reply(reply)
         except NeedsLogEntry:
-            self._end(definition, args, caller, None)  # The turn pays for what the script has done.
+            self.budget.charge_reply(None)  # The turn pays for the script's work, but there is no reply.
+            self._end(definition, args, caller, None)
             raise
         except _NO_REPLIES:
             raise
