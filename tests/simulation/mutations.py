@@ -528,9 +528,11 @@ def _effects_without_answers_are_dropped() -> Sequence[Replacement]:
 
 
 def _revision_without_the_place() -> Sequence[Replacement]:
-    def run_writes(self: Executor, batch: Any, revision: int, start: int, end: int, replies: Any) -> None:
+    def run_writes(self: Executor, batch: Any, revision: int, start: int, end: int, replies: Any) -> int:
         for place in range(start, end):
-            original(self, batch, revision - place, place, place + 1, replies)
+            if original(self, batch, revision - place, place, place + 1, replies) == place:
+                return place
+        return end
 
     original = Executor._run_writes
     return [(Executor, "_run_writes", run_writes)]
