@@ -805,11 +805,11 @@ _OWN_TIME: Final = {
 MUTATIONS: Final = (
     Mutation("votes are not written to disk", 30, _vote_not_persisted, first=4),
     Mutation("promises are sent before they are on disk", 30, _promises_before_the_disk, first=3),
-    Mutation("logs are compared by length, then term", 150, _length_before_term, _LONGER_LOSERS, first=113),
+    Mutation("logs are compared by length, then term", 150, _length_before_term, _LONGER_LOSERS, first=8),
     Mutation("a node votes twice in a term", 30, _two_votes_per_term, _EVEN, first=4),
-    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=1),
+    Mutation("half of the voters elect a leader", 30, _half_is_a_majority, _EVEN, first=4),
     Mutation("a wiped node votes", 150, _wiped_node_votes, _WIPES, first=3),
-    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=27),
+    Mutation("an older copy of a disk takes part", 60, _older_copy_takes_part, _COPIES, first=3),
     Mutation("another cluster removes a node", 30, _removed_by_another_cluster, _FOREIGNERS),
     Mutation(
         "entries of older terms are committed by counting", 30, _commit_by_older_term, _SHORT_REIGNS, first=1
@@ -823,7 +823,7 @@ MUTATIONS: Final = (
         150,
         _stale_tail_is_committed,
         _LONG_LOSERS,
-        first=4,
+        first=7,
     ),
     Mutation(
         "a follower confirms old entries at the end of its log",
@@ -845,7 +845,7 @@ MUTATIONS: Final = (
         150,
         _time_of_voters_not_heard,
         _RESTARTS,
-        first=57,
+        first=2,
     ),
     Mutation(
         "reads run before an entry of the leader's term is committed",
@@ -872,9 +872,9 @@ MUTATIONS: Final = (
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=2),
     Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=54),
-    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=70),
+    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=1),
     Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=14),
-    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=86),
+    Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=54),
     Mutation(
         "a promise lasts for the voter's own election timeout",
         150,
@@ -882,7 +882,7 @@ MUTATIONS: Final = (
         _NEW_SETTINGS,
         first=515,
     ),
-    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=180),
+    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=4),
     Mutation("reads run before their index is applied", 30, _read_before_applied, first=3),
     Mutation("reads expire keys with the node's clock", 30, _reads_expire_by_own_clock, first=84),
     Mutation("the sequence of batches is not checked", 30, _sequence_not_checked, first=3),

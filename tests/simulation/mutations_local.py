@@ -276,7 +276,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=1,
+        first=15,
         shows="no client has received",
     ),
     Mutation(
@@ -300,6 +300,7 @@ LOCAL_MUTATIONS: Final = (
         20,
         _pushes_of_other_nodes_wake_nobody,
         WORKERS,
+        first=6,
         shows="which would get",
     ),
 )

@@ -264,7 +264,7 @@ STATE_MUTATIONS: Final = (
         60,
         _sent_again_after_the_session_was_lost,
         _CUTS,
-        first=2,
+        first=3,
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
     Mutation(
@@ -278,7 +278,7 @@ STATE_MUTATIONS: Final = (
         300,
         _dead_receivers_are_waited_for,
         _CRASHES,
-        first=154,
+        first=10,
     ),
     Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED, first=4),
     Mutation(
