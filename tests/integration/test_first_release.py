@@ -22,8 +22,8 @@ NOW_MS: Final = 1_700_000_000_000
 
 OLD_MACHINE: Final = """
 import sys, msgspec
-from respraft.engine.state_machine import KeyspaceMachine
-from respraft.commands.registry import lookup
+from respraft.commands.machine import KeyspaceMachine
+from respraft.commands.table import lookup
 from respraft.storage.state_memory import MemoryStateStore
 
 store, replies = MemoryStateStore(), []
