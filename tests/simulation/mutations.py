@@ -868,7 +868,7 @@ MUTATIONS: Final = (
         150,
         _asker_is_a_majority,
         _DEAF_WITH_ANOTHER,
-        first=123,
+        first=74,
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=2),
     Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=54),
