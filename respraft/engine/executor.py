@@ -9,7 +9,7 @@ defect, and becomes an error reply too, because every node raises it. An excepti
 alone (disk, memory, stack) is not caught, so the node stops before it commits the entry.
 
 If a nested command fails, only its own changes are undone. If it reaches a limit (`budget.py`), the client's
-whole command is undone. An entry stops at its budget, and the origin resubmits the remaining commands.
+whole command is undone. An entry stops at its budget, and the proposer resubmits the remaining commands.
 
 The keyspace can change only while the writes of an entry run, and while expired keys are removed. At any
 other time a change raises ReadOnly before it happens.
