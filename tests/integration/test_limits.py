@@ -140,3 +140,21 @@ def _connect(cluster: Cluster, node_id: int) -> socket.socket:
 def _addresses(client: redis.Redis) -> set[str]:
     """The addresses of all connections, by CLIENT LIST."""
     return {entry["addr"] for entry in client.client_list()}
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("changed", [None, 0, 999])
+def test_watch_of_more_than_a_turn_can_read_watches_every_key(shared_cluster, changed):
+    keys = [f"watched:{number}" for number in range(1000)]
+    with shared_cluster.client(1) as client, client.pipeline() as transaction:
+        client.mset(dict.fromkeys(keys, "x" * 4090))
+        assert transaction.watch(*keys)
+        if changed is not None:
+            client.set(keys[changed], "other")
+        transaction.multi()
+        transaction.echo("done")
+        if changed is None:
+            assert transaction.execute() == [b"done"]
+        else:
+            with pytest.raises(redis.WatchError, match="Watched variable changed"):
+                transaction.execute()

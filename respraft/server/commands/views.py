@@ -72,8 +72,10 @@ class Ask:
         self.awaited = awaited
         self.refused = refused
 
-    def answered(self, replies: Sequence[Reply]) -> "LocalReply":
-        """Return what `then` returns or raises."""
+    def answered(self, replies: Sequence[Reply], unrun: Sequence[Args] = ()) -> "LocalReply":
+        """Return what `then` returns or raises. If a turn has ended in front of some reads, ask for those."""
+        if unrun:
+            return Ask(lambda more: self.then([*replies, *more]), reads=unrun, refused=self.refused)
         try:
             return self.then(replies)
         except ReplyError as error:

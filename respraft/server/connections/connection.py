@@ -426,10 +426,12 @@ class ClientConnection(ClientSocket):
             return
         replies = replies_of(outcomes)
         error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
-        if answer.unrun:  # These reads would have been too much work at once. Submit them again.
+        if answer.unrun and ask is None:  # These reads did not fit into the turn. Submit them again.
             self.commands_total -= self._queue.put_back(answer.unrun, len(replies))
         if ask is not None:
-            data = self._conclude(ask.answered(replies) if error is None else ask.refused(error))
+            data = self._conclude(
+                ask.answered(replies, answer.unrun) if error is None else ask.refused(error)
+            )
             self.renew_check()
         elif error is not None:
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
