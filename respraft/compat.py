@@ -59,6 +59,8 @@ class Compat:
         self.charges_rows: Final = level >= 3
         """Writes pay for the bytes of their rows and replies, and a scan for keys pays for expired ones only
         if there are some."""
+        self.no_negative_charges: Final = level >= 3
+        """Reading a part beyond the end of a string gives no bytes back to the budget."""
         self.trims_lists_in_place: Final = level >= 3
         """LTRIM of a few elements changes only the chunks at the ends."""
         self.exact_revisions: Final = level >= 3

@@ -214,7 +214,8 @@ class Context:
         record = self.find_string(key)
         if record is None or start >= end:
             return b""
-        self.budget.spend_bytes(min(end, strings.length_of(record)) - start)
+        size = min(end, strings.length_of(record)) - start
+        self.budget.spend_bytes(max(size, 0) if self.compat.no_negative_charges else size)
         return strings.read(self.data, record, start, end)
 
     def string_parts(self, key: bytes, start: int, end: int) -> Iterator[tuple[int, bytes]]:

@@ -59,3 +59,13 @@ def test_the_first_command_of_an_entry_runs_whatever_it_needs(node: Node) -> Non
     node.run(f"SETRANGE k {LARGE - 1} x")
     [reply] = node.run("BITOP AND all k k k k k", "SET a 1")
     assert isinstance(reply, ReplyError)
+
+
+@pytest.mark.parametrize(("level", "copies"), [(2, 6), (3, 4)])
+def test_a_bit_beyond_the_end_of_a_string_adds_nothing_to_the_budget_from_level_3(node, level, copies):
+    node.machine.use_level(level)
+    node.machine.apply(
+        1, NOON, [[b"SET", b"k", bytes(ENTRY_BYTES_MAX // 4 + 1)], [b"SET", b"bits", b"x"]], (), ()
+    )
+    replies = node.run("SETBIT bits 4294967295 1", *["INCRBYFLOAT k 1"] * 6)
+    assert len(replies) == 1 + copies
