@@ -32,7 +32,7 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack \
+.PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
 	applications differential redis-suite fuzz generate clean
 
 help: ## List the commands
@@ -64,7 +64,7 @@ lint: $(INSTALLED_TEST) ## Check style and types
 	$(BIN)/mypy
 
 format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct by itself
-	$(BIN)/ruff check --fix --show-fixes
+	$(BIN)/ruff check --fix-only --show-fixes
 	$(BIN)/ruff format
 
 bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against redis-server, etcd and pysyncobj; takes minutes
@@ -89,6 +89,9 @@ overload: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with req
 	$(RUN_COMPILED) $(BIN)/python -m tests.overload $(ARGS)
 
 attack: overload
+
+costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take longer than their charge. ARGS="--only zrank"
+	$(RUN_COMPILED) $(BIN)/python -m tests.overload.costly $(ARGS)
 
 applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
 	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/compat/applications $(ARGS)
