@@ -157,7 +157,7 @@ groups:
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
             leader, which it does by itself. Check the memory and the disk of its host. If they are sound, report a
             bug. If the logs say that no majority has the same data, you must act: see "When nodes have different data"
-            in docs/operating.md.
+            in `docs/operating.md`.
 
       - alert: RespraftInternalError
         expr: increase(respraft_internal_errors_total[2h]) > 0

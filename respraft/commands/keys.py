@@ -63,10 +63,7 @@ def del_(ctx: Context, args: list[bytes]) -> int:
 @command("EXISTS", arity=-2, flags=READONLY | FAST, keys=ALL)
 @command("TOUCH", arity=-2, flags=READONLY | FAST, keys=ALL, differs=True)
 def exists(ctx: Context, args: list[bytes]) -> int:
-    """Return how many of the keys exist. A key that is named twice counts twice.
-
-    TOUCH does the same, because keys have no access times here.
-    """
+    """Return how many of the keys exist, with repetitions. Keys have no access time to update."""
     return _count(ctx, args, ctx.exists)
 
 

@@ -130,7 +130,7 @@ class ClientConfig:
 
     large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
     """If a command uses a collection with more elements than this, the metrics and the log show it. It may be
-    a queue that no program reads. 0: no limit.
+    a queue without a consumer. 0: no limit.
     """
 
     large_collection_bytes: int = limit(256 * MIB, 0, 1 << 50)

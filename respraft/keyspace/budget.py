@@ -16,7 +16,7 @@ charges the same as single ones: nothing.
 from typing import Final, TypeAlias
 
 SMALL_ROW_BYTES: Final = 256
-"""A row that is no longer takes about as much memory as its bookkeeping, which the limits for work bound."""
+"""A row up to this size takes about as much memory as its bookkeeping, which the limits for work bound."""
 
 LARGE_ROW_BYTES: Final = 64 << 10
 """A longer row takes longer to get than the limits for work allow for."""

@@ -7,7 +7,7 @@
   So the node restores the last snapshot, and applies the later commands again. It keeps them in `_journal`.
   Every node does the same. A CommandError promises that nothing was changed, and costs nothing.
 * **All nodes have the same state.** If a command raises an exception only when it is applied again, the
-  machine is not deterministic, and the node stops.
+  state machine is not deterministic, and the node stops.
 * **A failed snapshot stops nothing.** If `snapshot` raises an exception, the node logs it and tries again
   later. Nothing is lost, because the log keeps the commands. But until then no entries can be removed from
   the log.
@@ -64,7 +64,7 @@ class NotDeterministic(Exception):
 
 
 class UserMachine(Machine):
-    """Applies log entries to a user's machine, and stores its state."""
+    """Applies log entries to a user's state machine, and stores its state."""
 
     def __init__(
         self,
@@ -75,17 +75,17 @@ class UserMachine(Machine):
         journal_bytes_min: int = JOURNAL_BYTES_MIN,
         has_callers: Callable[[], bool] = lambda: True,
     ) -> None:
-        """Restore the machine from the store.
+        """Restore the state machine from the store.
 
         Args:
             store: Nobody else uses it from now on. The caller closes it.
             machine: Nobody else uses it from now on. Its state has no meaning.
-            fresh: The snapshot of a new machine. It is the same on every node.
+            fresh: The snapshot of a new state machine. It is the same on every node.
             journal_bytes_min: See JOURNAL_BYTES_MIN.
             has_callers: Tells whether a `write` or `read` waits on this node. If not, no reply is copied.
 
         Raises:
-            Exception: `restore` of the machine raised it.
+            Exception: `restore` of the state machine raised it.
         """
         self._machine = machine
         self._activity = Activity()
@@ -147,14 +147,14 @@ class UserMachine(Machine):
         return ()
 
     def is_short(self, _node_id: int) -> bool:
-        """Return False: a user's machine does not know how full the disks are."""
+        """Return False: a user's state machine does not know how full the disks are."""
         return False
 
     def use_level(self, level: int) -> None:
         """Do nothing: the level concerns commands of Redis."""
 
     def want_effects(self, kinds: int) -> None:
-        """Do nothing: a user's machine has no effects."""
+        """Do nothing: a user's state machine has no effects."""
 
     def meta(self, key: bytes) -> bytes | None:
         value = self._meta.get(key)
@@ -170,7 +170,7 @@ class UserMachine(Machine):
         return replies
 
     def takes_more(self) -> bool:
-        """Return True: the machine applies commands at once."""
+        """Return True: the state machine applies commands at once."""
         return True
 
     def next_expiry(self) -> int | None:
@@ -319,7 +319,7 @@ class UserMachine(Machine):
             except ReplyError as error:
                 raise CommandError(error.text, error.code) from None
         own = self._own.get(name.upper())
-        # The node that received the command has checked it, but may run another version of the machine.
+        # The node that received the command has checked it, but may run another version of the state machine.
         if own is None or own.spec.kind is not kind or not own.spec.args_min <= len(args):
             unknown = unknown_command(name, args[1:])
             raise CommandError(unknown.text, unknown.code)
@@ -327,7 +327,7 @@ class UserMachine(Machine):
 
 
 def pieces_of(machine: OfUser) -> Iterator[bytes]:
-    """Yield the pieces of a machine's snapshot. Raises SnapshotFailed if the machine raises an exception."""
+    """Yield the pieces of a state machine's snapshot. Its exceptions become SnapshotFailed."""
     try:
         with without_unchanged_defaults(machine):
             for piece in machine.snapshot():

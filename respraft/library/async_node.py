@@ -67,16 +67,16 @@ class AsyncNode:
         """Prepare a node. It does nothing before `start`.
 
         Args:
-            machine: A new machine, with the same state on every node. Use it only through the node from now
-                on.
+            machine: A new state machine, with the same state on every node. Use it only through the node from
+                now on.
             configuration: The configuration of this node.
             log_store: Where the node stores its Raft log. Close it yourself after `stop`. None: in RocksDB,
                 in the directory of the configuration. The state is always stored there.
 
         Raises:
             ConfigError: A value of the configuration is invalid. The message says what is valid.
-            SnapshotFailed: The machine could not create a snapshot.
-            ValueError: A command of the machine has the name of a command that every node has.
+            SnapshotFailed: The state machine could not create a snapshot.
+            ValueError: A command of the state machine has the name of a command that every node has.
         """
         own = [each.spec for each in machine.own_commands]
         taken = {spec.name for spec in EVERY_SERVER} & {spec.name for spec in own}
@@ -172,14 +172,14 @@ class AsyncNode:
     # -- Commands ------------------------------------------------------------------------------------
 
     async def write(self, command: bytes, timeout: float | None = None) -> Any:
-        """Execute a command once on every node. Return what `apply` of the machine returned on this node.
+        """Execute a command once on every node. Return what `Machine.apply` returned on this node.
 
         Args:
             command: The argument for `apply`.
             timeout: How many seconds to wait. None: `timeout_s` of the configuration.
 
         Raises:
-            CommandError: The machine refused the command or raised an exception. Nothing was changed.
+            CommandError: The state machine refused the command or raised an exception. Nothing was changed.
             NotExecuted: The command was not executed, and will not be: NoLeader, NotMember, Busy, Loading or
                 Stopped.
             OutcomeUnknown: The command was sent, but there was no reply in time. It is executed once, or
@@ -191,7 +191,7 @@ class AsyncNode:
         return await self._execute(command, timeout, write=True)
 
     async def read(self, query: bytes, timeout: float | None = None, *, stale: bool = False) -> Any:
-        """Return what `read` of the machine returns on this node.
+        """Return what `read` of the state machine returns on this node.
 
         The state then contains all writes that were acknowledged before this call.
 
@@ -201,7 +201,7 @@ class AsyncNode:
             stale: Accept a state that is up to `max_stale_ms` old. This is faster, and needs no leader.
 
         Raises:
-            CommandError: The machine refused the query or raised an exception.
+            CommandError: The state machine refused the query or raised an exception.
             NotExecuted: The node could not make sure that its state is new enough: NoLeader, ReadTimeout,
                 NotMember, Busy, Loading or Stopped.
             NodeFailed: This node has failed and stopped.

@@ -2,8 +2,8 @@
 
 * **Attributes of the object** are state. They must be plain (`values.py`).
 * **Slots** are state, unless they hold a foreign object such as a lock.
-* **A mutable class attribute** (`items = []`) is a *default*. Each machine gets a copy of its own, so that
-  nodes in one process share nothing. A snapshot has the copy only if it was changed or replaced. So a
+* **A mutable class attribute** (`items = []`) is a *default*. Each state machine gets a copy of its own, so
+  that nodes in one process share nothing. A snapshot has the copy only if it was changed or replaced. So a
   table of constants is not stored, and a new version of the program can change it.
 * **Other class attributes** are not state: functions, loggers, locks, numbers, tuples.
 
@@ -33,7 +33,7 @@ _log: Final = logging.getLogger("respraft.machine")
 
 
 def take_defaults(machine: object) -> None:
-    """Give a machine its copy of each default that it lacks."""
+    """Give a state machine its copy of each default that it lacks."""
     own, copies = vars(machine), _copies_of(machine)
     for name, form in _defaults(type(machine)).items():
         if name not in own:
@@ -41,9 +41,9 @@ def take_defaults(machine: object) -> None:
 
 
 def share_what_is_no_state(machine: object) -> None:
-    """Return to the class each copy of a default to which a new machine has added foreign objects.
+    """Return to the class each copy of a default to which a new state machine has added foreign objects.
 
-    A list of callbacks, for example, is no state. All machines of the class use one such list.
+    A list of callbacks, for example, is no state. All state machines of the class use one such list.
     """
     kind = type(machine)
     defaults = _defaults(kind)
@@ -57,7 +57,7 @@ def share_what_is_no_state(machine: object) -> None:
 
 @contextlib.contextmanager
 def without_unchanged_defaults(machine: object) -> Iterator[None]:
-    """Take the copies that equal their default out of a machine, for the time of a snapshot."""
+    """Take the copies that equal their default out of a state machine, for the time of a snapshot."""
     kind = type(machine)
     defaults = _defaults(kind)
     unchanged = {
@@ -72,7 +72,7 @@ def without_unchanged_defaults(machine: object) -> Iterator[None]:
 
 
 def encode_state(machine: object) -> bytes:
-    """Return the state of a machine. Raises TypeError if an attribute cannot be stored."""
+    """Return the state of a state machine. Raises TypeError if an attribute cannot be stored."""
     kind = type(machine)
     defaults = _defaults(kind)
     state: dict[str, Any] = {}
@@ -92,7 +92,7 @@ def encode_state(machine: object) -> bytes:
 
 
 def restore_state(machine: object, encoded: bytes) -> None:
-    """Replace the state of a machine. Slots that `encoded` does not name stay as they are."""
+    """Replace the state of a state machine. Slots that `encoded` does not name stay as they are."""
     kind, own = type(machine), vars(machine)
     defaults, slots = _defaults(kind), slots_of(kind)
     state = msgspec.msgpack.decode(encoded, type=dict[str, msgspec.Raw])
@@ -140,7 +140,7 @@ class ClassWatch:
 
 
 def _copies_of(machine: object) -> dict[str, Any]:
-    """Return the copies of defaults that a machine has and that nobody has replaced."""
+    """Return the copies of defaults that a state machine has and that nobody has replaced."""
     if id(machine) not in _copies:
         finalize(machine, _copies.pop, id(machine))
     own, before = vars(machine), _copies.get(id(machine), {})

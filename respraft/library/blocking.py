@@ -72,11 +72,11 @@ class Node:
         self.stop()
 
     def write(self, command: bytes, timeout: float | None = None) -> Any:
-        """Execute a command once on every node. Return what `apply` of the machine returned."""
+        """Execute a command once on every node. Return what `apply` of the state machine returned."""
         return self._wait_for(self._node.write(command, timeout))
 
     def read(self, query: bytes, timeout: float | None = None, *, stale: bool = False) -> Any:
-        """Return what `read` of the machine returns. The state contains all writes acknowledged before."""
+        """Return what `Machine.read` returns. The state contains all writes acknowledged before."""
         return self._wait_for(self._node.read(query, timeout, stale=stale))
 
     def transfer_leadership(self, to: NodeId | None = None) -> None:

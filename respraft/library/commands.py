@@ -37,7 +37,7 @@ Parser = Callable[[bytes], Any]
 
 @dataclass(frozen=True, slots=True)
 class OwnCommand:
-    """A command of a machine: its description for clients, and its method."""
+    """A command of a state machine: its description for clients, and its method."""
 
     spec: Definition
     function: Callable[..., Any]
@@ -47,7 +47,7 @@ class OwnCommand:
     """For all further arguments. None: there are none."""
 
     def call(self, machine: object, context: object, args: Sequence[bytes]) -> Reply:
-        """Execute the command on a machine.
+        """Execute the command on a state machine.
 
         Args:
             machine: An object of the class with the method.
@@ -74,7 +74,7 @@ class OwnCommand:
 def command(
     name: str, *, arity: int, kind: str = WRITE, keys: int | tuple[int, int, int] | None = None
 ) -> Callable[[Function], Function]:
-    """Turn a method of a machine into a Redis command.
+    """Turn a method of a state machine into a Redis command.
 
     The method takes the context and the arguments of the command. An argument is `bytes`, or has the type of
     its annotation: `str`, `int` or `float`. Clients get an error for other values. The method returns None,

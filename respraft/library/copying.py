@@ -12,7 +12,7 @@ _IMMUTABLE: Final = frozenset((type(None), bool, int, float, str, bytes))
 
 
 def copy_of(value: Any, machine: type) -> Any:
-    """Return a deep copy of a reply of a machine of this class.
+    """Return a deep copy of a reply of a state machine of this class.
 
     Unlike `copy.deepcopy` it takes any value. What cannot be copied is returned as it is, for example a lock
     or a file. So is an object without content, which callers can only compare by identity.

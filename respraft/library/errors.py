@@ -12,9 +12,9 @@
     │   └── Stopped              this node is not running
     ├── OutcomeUnknown       the command is executed once or never: read before you write again
     ├── ReplyLost            the command was executed once, but its reply is lost
-    ├── CommandError         the machine refused the command; nothing was changed
+    ├── CommandError         the state machine refused the command; nothing was changed
     ├── NoSuchEntry          the log does not contain this entry
-    ├── SnapshotFailed       the machine could not create a snapshot
+    ├── SnapshotFailed       the state machine could not create a snapshot
     └── NodeFailed           this node's disk or state has failed, and the node has stopped
 
 `StartRefused`, `StorageFailed` and `ConfigError` are not subclasses of `Error`. They occur only when a node
@@ -78,11 +78,11 @@ class ReplyLost(Error):
 
 
 class CommandError(Error):
-    """The machine refuses a command.
+    """The state machine refuses a command.
 
-    A machine raises this error before it changes anything. The caller of `write` or `read` gets it as well.
-    If a command raises any other exception, the caller also gets a CommandError. Then the node must undo the
-    command's changes, which costs as much as restoring a snapshot.
+    A state machine raises this error before it changes anything. The caller of `write` or `read` gets it as
+    well. If a command raises any other exception, the caller also gets a CommandError. Then the node must
+    undo the command's changes, which costs as much as restoring a snapshot.
     """
 
     def __init__(self, text: str, code: str = "ERR") -> None:
@@ -110,7 +110,7 @@ class NoSuchEntry(Error, LookupError):
 
 
 class SnapshotFailed(Error):
-    """The machine could not create a snapshot. `__cause__` is its exception."""
+    """The state machine could not create a snapshot. `__cause__` is its exception."""
 
 
 class NodeFailed(Error):

@@ -18,19 +18,27 @@ class Status:
     """A node and its cluster at one moment, as this node sees them."""
 
     id: NodeId
+    """The id of this node."""
     cluster: str
+    """The name of its cluster."""
     role: str
-    """follower, pre-candidate, candidate, leader or learner."""
+    """follower, pre-candidate, candidate or leader. A learner is a follower."""
     term: Term
+    """The current term."""
     leader: NodeId | None
-    """None: this node knows no leader."""
+    """The id of the leader. None: this node knows none."""
     members: tuple[Member, ...]
     """The members by the newest configuration in this node's log. Empty: there is none yet."""
     first_index: Index
+    """The first log entry that is not compacted."""
     last_index: Index
+    """The last entry of this node's log."""
     last_term: Term
+    """The term of that entry."""
     commit_index: Index
+    """The last entry that this node knows to be committed."""
     applied_index: Index
+    """The last entry that it has applied to its state machine."""
     log_time_ms: int
     """Time stamp of the last applied entry, in milliseconds since 1970."""
     refused: str | None
@@ -42,7 +50,9 @@ class Entry:
     """A committed entry of the log."""
 
     index: Index
+    """Its position in the log."""
     term: Term
+    """The term of the leader that appended it."""
     time_ms: int
     """The leader's time stamp, in milliseconds since 1970. It never decreases from entry to entry."""
     kind: str
@@ -53,7 +63,7 @@ class Entry:
     """For kind commands: the arguments of each command. A command of `write` has one. A Redis command begins
     with its name. If a batch is in the log twice, only the first one was executed."""
     members: tuple[Member, ...] = ()
-    """For kind members."""
+    """For kind members: the new members."""
 
 
 def status_of(node: ConsensusNode[Any]) -> Status:

@@ -8,9 +8,9 @@
             return self.value
 
 Every node has one such object. Every committed command is applied to each of them, in the same order. The
-nodes have the same state only if the machine follows these rules:
+nodes have the same state only if the state machine follows these rules:
 
-* **Deterministic**: the result of `apply` depends only on the machine, the command and the context. Use
+* **Deterministic**: the result of `apply` depends only on the state machine, the command and the context. Use
   `context.time_ms` instead of a clock, and `context.random` instead of `random`. Use no I/O. Do not iterate
   over a set: its order differs between nodes.
 * **Complete**: `snapshot` yields the whole state. Anything else is lost at a restart.
@@ -61,7 +61,7 @@ class Context:
 
 
 class Machine:
-    """The base class of machines. Its attributes are the state. Override the methods that you need."""
+    """The base class of state machines. Its attributes are the state. Override the methods that you need."""
 
     own_commands: ClassVar[tuple[OwnCommand, ...]] = ()
     """The methods that are Redis commands, sorted by name."""
@@ -76,7 +76,7 @@ class Machine:
         cls.own_commands = tuple(found[name] for name in sorted(found))
 
     def __new__(cls, *_arguments: Any, **_options: Any) -> Self:
-        """Return a machine with its own copy of each mutable class attribute (`attributes.py`)."""
+        """Return a state machine with its own copy of each mutable class attribute (`attributes.py`)."""
         machine = super().__new__(cls)
         take_defaults(machine)
         return machine
@@ -85,11 +85,11 @@ class Machine:
         """Execute a command. The caller of `write` gets a copy of the return value.
 
         Args:
-            command: The argument of `write`. The machine defines its format.
+            command: The argument of `write`. The state machine defines its format.
             context: Index, time and random numbers.
 
         Raises:
-            CommandError: The machine refuses the command, and has changed nothing.
+            CommandError: The state machine refuses the command, and has changed nothing.
         """
         raise CommandError("this machine has no apply() method")
 
@@ -99,7 +99,7 @@ class Machine:
         The default returns a copy of the attribute that the query names.
 
         Raises:
-            CommandError: The machine refuses the query.
+            CommandError: The state machine refuses the query.
         """
         name = query.decode("utf-8", "replace")
         value = None if name.startswith("_") else getattr(self, name, None)
@@ -112,7 +112,7 @@ class Machine:
 
         The default stores all attributes. They may contain None, bool, int of 64 bits, float, str and bytes,
         and lists and dicts of those. If two attributes share an object, each gets its own copy in `restore`.
-        Slots, and attributes with a mutable default in the class, may contain more (`values.py`).
+        Slots, and attributes with a mutable default in the class, may contain more (docs/library.md).
 
         Raises:
             TypeError: An attribute contains anything else. Override `snapshot` and `restore` then.

@@ -48,7 +48,7 @@ class Form:
     """Encodes and decodes the values of one attribute."""
 
     def __init__(self, machine: type, name: str, default: object = None) -> None:
-        """Prepare for an attribute of a class of machines, which has this default."""
+        """Prepare for an attribute of a class of state machines, which has this default."""
         self._machine = machine
         self._name = name
         self._known: list[object] = []
@@ -91,7 +91,7 @@ class Form:
         if kind in _KINDS:
             return None if kind is object else kind
         if hasattr(kind, "own_commands") or hasattr(kind, "__del__"):
-            return None  # A machine, or the owner of a resource.
+            return None  # A state machine, or the owner of a resource.
         if all(each in _KINDS or _is_abstract(each) or is_own(each, self._machine) for each in kind.__mro__):
             return next(each for each in kind.__mro__ if each in _KINDS)
         return None
@@ -201,7 +201,7 @@ def check_plain(value: Any, name: str) -> None:
 
 
 def is_own(kind: type, machine: type) -> bool:
-    """Tell whether a class belongs to the program of a machine, and not to Python or an installed package."""
+    """Tell whether a class belongs to the user's program, and not to Python or an installed package."""
     package = kind.__module__.partition(".")[0]
     if package in sys.stdlib_module_names:
         return False

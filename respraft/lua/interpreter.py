@@ -132,8 +132,8 @@ class Interpreter:
 
         Args:
             script: From `compile`.
-            words: KEYS, and behind them ARGV.
-            keys: How many of the words are keys.
+            words: The arguments: KEYS, then ARGV.
+            keys: How many of them are keys.
             host: Executes the commands of the script. An exception that it raises is raised here again.
             seed: Where math.random begins. It must be the same on every node.
 

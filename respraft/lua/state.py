@@ -80,7 +80,7 @@ ROOM_BYTES: Final = 64 << 10
 """A reply must leave this much memory free."""
 
 WORDS_AT_ONCE_MAX: Final = 200
-"""More words come to Lua as tables, because its stack is limited."""
+"""More arguments come to Lua as tables, because its stack is limited."""
 
 
 SMALL_BYTES: Final = 4096
@@ -146,7 +146,7 @@ class State:
         self._failure: BaseException | None = None
         """What the host raised."""
         self._parts: list[Any] = []
-        """The beginning of a long result, or the words of a long command."""
+        """The beginning of a long result, or the arguments of a long command."""
         self._protocol = 2
         self._strings = Strings()
         self._work = self._seed = 0  # Of the present run.
@@ -264,8 +264,8 @@ class State:
         Args:
             compiled: From `compile`.
             called: The name of a function in a library, False for the library itself, or None for a script.
-            words: KEYS, and behind them ARGV.
-            keys: How many of the words are keys.
+            words: The arguments: KEYS, then ARGV.
+            keys: How many of them are keys.
             host: Executes the commands of the script.
             work: The most that it may spend.
             seed: Where math.random begins.

@@ -33,13 +33,13 @@ TIME_MS_MAX: Final = 253_402_300_799_999
 NodeId: TypeAlias = Annotated[int, Meta(ge=0, le=NODE_ID_MAX)]
 """An id is given to one node and never used again. 0 means "nobody"."""
 Term: TypeAlias = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
-"""Only elections increase it. 0 before the first election."""
+"""A Raft term. Only elections increase it. 0 before the first election."""
 Index: TypeAlias = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
 """A position in the log, from 1. 0 means "before the first entry"."""
 Count: TypeAlias = Annotated[int, Meta(ge=0, le=COUNT_MAX)]
 """Another number that only grows, such as a heartbeat round or a start counter."""
 Bits64: TypeAlias = Annotated[int, Meta(ge=0)]
-"""64 random bits. MessagePack has no longer integers."""
+"""64 random bits. MessagePack has no larger integers."""
 TimeMs: TypeAlias = Annotated[int, Meta(ge=0, le=TIME_MS_MAX)]
 """Milliseconds: a time since the Unix epoch, or a duration."""
 PromiseMs: TypeAlias = Annotated[int, Meta(ge=0, le=ELECTION_TIMEOUT_MS_MAX)]
@@ -56,11 +56,11 @@ KIND_CONFIGURATION: Final = 1
 class Entry(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """One slot of the replicated log. It never changes."""
 
-    index: Index
-    term: Term
-    time_ms: TimeMs  # The log's time, in Unix time. It never decreases from entry to entry.
-    kind: Annotated[int, Meta(ge=0, le=1)]  # KIND_NORMAL or KIND_CONFIGURATION.
-    payload: bytes
+    index: Index  # Its position in the log.
+    term: Term  # The term of the leader that appended it.
+    time_ms: TimeMs  # The log time, as Unix time. It never decreases from entry to entry.
+    kind: Annotated[int, Meta(ge=0, le=1)]  # 0: KIND_NORMAL. 1: KIND_CONFIGURATION, the members.
+    payload: bytes  # Opaque to a log store.
 
 
 class HeardTime(msgspec.Struct, array_like=True, frozen=True):
@@ -80,9 +80,9 @@ NO_TIME: Final = HeardTime()
 class SnapshotPoint(msgspec.Struct, array_like=True, frozen=True):
     """The last entry that a snapshot contains. All zero for the empty state."""
 
-    index: Index = 0
-    term: Term = 0
-    time_ms: TimeMs = 0  # Log time, Unix epoch.
+    index: Index = 0  # Its position in the log.
+    term: Term = 0  # Its term.
+    time_ms: TimeMs = 0  # Its log time, as Unix time.
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True):

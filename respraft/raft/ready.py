@@ -57,10 +57,10 @@ class Role(StrEnum):
 class HardState(msgspec.Struct, array_like=True, frozen=True):
     """What must survive a crash, apart from the log."""
 
-    term: Term = 0
+    term: Term = 0  # The highest term that this node has seen.
     vote: NodeId = 0  # The node that got this node's vote in `term`. 0: none yet.
-    commit: Index = 0  # A lower bound. It is written along with other changes and never causes a write.
-    promise_ms: int = 0  # No promise to a leader with a lease lasts longer than this (`lease.py`).
+    commit: Index = 0  # A lower bound of the commit index. It is written only along with other changes.
+    promise_ms: int = 0  # For leases: how long this node elects nobody after a start (`raft/lease.py`).
 
 
 class LogWrite(msgspec.Struct, frozen=True):

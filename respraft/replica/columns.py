@@ -1,4 +1,4 @@
-"""Uniform commands, stored by columns. The log encodes a uniform batch in this form, and it is applied so."""
+"""Uniform commands, stored by columns. A uniform batch has this form in the log, and while it is applied."""
 
 from collections.abc import Iterator, Sequence
 from itertools import repeat

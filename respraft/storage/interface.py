@@ -67,10 +67,13 @@ class LogStatus:
     size_bytes: int = 0
     """Approximate size of the log on disk."""
     fsync_count: int = 0
+    """Number of synced writes."""
     fsync_us_total: int = 0
+    """Their total duration, in microseconds."""
     fsync_us_max: int = 0
+    """The duration of the slowest one."""
     fsync_us_recent: int = 0
-    """Median of the last writes, or the age of the present write if that is higher. 0: no write lately."""
+    """Median of the last writes, or the age of the present write if that is higher. 0: no recent write."""
     written_bytes: int = 0
     """Size of all entries that were written."""
 

@@ -20,15 +20,25 @@ class Head(NamedTuple):
     """Where the log begins and ends, and the hard state. The defaults describe a new log."""
 
     first_index: Index = 1
-    last_index: Index = 0  # first_index - 1 in an empty log.
+    """The first entry that is not compacted."""
+    last_index: Index = 0
+    """The last entry. `first_index - 1` in an empty log."""
     last_term: Term = 0
+    """The term of that entry."""
     term: Term = 0
+    """`HardState.term`."""
     vote: int = 0
+    """`HardState.vote`."""
     commit: Index = 0
-    base_term: Term = 0  # Term and time of the entry before the first one. 0 if there was none.
+    """`HardState.commit`."""
+    base_term: Term = 0
+    """The term of the entry before the first one. 0 if there was none."""
     base_time_ms: int = 0
+    """The log time of that entry."""
     state_number: int = 1
+    """The number of the state on disk that belongs to this log."""
     promise_ms: int = 0
+    """`HardState.promise_ms`."""
 
     def base(self) -> SnapshotPoint:
         """Return the entry before the first one."""

@@ -13,7 +13,7 @@ from respraft.storage.log_head import Head, after_append, after_cut, after_insta
 
 
 class MemoryLog(LogStore):
-    """Keeps all entries in a list."""
+    """A `LogStore` that keeps all entries in a list. It is not durable: use it only in tests."""
 
     def __init__(self) -> None:
         self._head = Head()

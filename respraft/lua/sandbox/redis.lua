@@ -26,11 +26,11 @@ local LOG_UNITS = 1000 -- A script must not fill the disk.
 local LOG_BYTES_MAX = 1000
 
 -- Python gets more values than this in portions. With ten times as many in a call, each one takes ten times as
--- long. And Lua's stack has no room for all the words that Redis allows.
+-- long. And Lua's stack has no room for all the arguments that Redis allows.
 local AT_ONCE = 100
 core.values_at_once = AT_ONCE
 
--- Call a function of Python with the words of a command. Return nil and the reason if they cannot be one.
+-- Call a function of Python with the arguments of a command. Return nil and the reason if they cannot be one.
 local function send(to, ...)
   charge_call(CALL_UNITS)
   local count = select("#", ...)
@@ -47,7 +47,7 @@ local function send(to, ...)
       return nil, "refused", "Lua redis lib command arguments must be strings or integers"
     end
   end
-  charge_characters(size) -- Python copies each word. All of them can be the same string.
+  charge_characters(size) -- Python copies each argument. All of them can be the same string.
   if count > AT_ONCE then
     for first = 1, count, AT_ONCE do host.collect(unpack(words, first, min(first + AT_ONCE - 1, count))) end
     return to()
@@ -82,7 +82,7 @@ end
 local call = host.call
 local LONG_BYTES = 1000
 
--- Most commands have a few words, which are strings.
+-- Most commands have a few arguments, which are strings.
 function redis.call(...)
   local name, key, word = ...
   local count = select("#", ...)

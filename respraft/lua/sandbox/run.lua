@@ -208,7 +208,7 @@ function core.run_with(chunk, name, work, seed, key_table, argument_table)
   return run(work, seed)
 end
 
--- Do the same with a few words. The first `count` of them are the keys.
+-- Do the same with a few arguments. The first `count` of them are the keys.
 function core.run(chunk, name, work, seed, count, ...)
   compiled, called = chunk, name
   if count == 1 then

@@ -92,7 +92,7 @@ def ours() -> Interpreter:
 
 
 @pytest.mark.parametrize("lines", LINES)
-def test_lines(redis: RedisServer, ours: Interpreter, lines: list[str]) -> None:
+def test_listed_calls_reply_as_in_redis(redis: RedisServer, ours: Interpreter, lines: list[str]) -> None:
     compare(redis, ours, lines)
 
 
