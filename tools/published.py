@@ -31,6 +31,10 @@ NEWER: Final = (
     "waitaof",
 )
 
+CORRECTED_KEY_FLAGS: Final = {"hgetex": ["RW", "access", "update"]}
+"""ACL rules go by these flags, also when a log entry is applied. Valkey 9.1.0 lacks `update` for HGETEX,
+which would let a user who may only read a hash delete its fields."""
+
 _UNPUBLISHED: Final = ("display_text",)
 """Fields that COMMAND DOCS of Redis 7.0 does not have."""
 
@@ -47,6 +51,8 @@ def published_commands() -> str:
     commands = _ask("redis-server")
     newer = _ask("valkey-server")
     commands |= {name: newer[name] for name in NEWER}
+    for name, flags in CORRECTED_KEY_FLAGS.items():
+        commands[name]["key_specifications"][0]["flags"] = flags
     lines = [
         f"{json.dumps(name)}: {json.dumps(commands[name], separators=(',', ':'))}"
         for name in sorted(commands)

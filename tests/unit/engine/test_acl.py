@@ -96,3 +96,9 @@ def test_the_last_rule_about_any_spelling_of_a_raft_command_counts(seed: int) ->
         for line in (add, remove, backup):
             spelled = (f"RAFT.{line}", f"RAFT {line}", f"Raft {line.lower()}")
             assert [is_allowed(user, each) for each in spelled] == [line in allowed] * 3, (rules, line)
+
+
+@pytest.mark.parametrize("line", ["HGETEX a PXAT 1 FIELDS 1 f", "HGETDEL a FIELDS 1 f", "GETEX a PXAT 1"])
+def test_a_user_who_may_only_read_a_key_cannot_remove_what_it_gets(line: str) -> None:
+    assert not is_allowed(changed(User(b"x"), [b"+@all", b"%R~a"], known_only=True), line)
+    assert is_allowed(changed(User(b"x"), [b"+@all", b"%RW~a"], known_only=True), line)
