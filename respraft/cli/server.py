@@ -162,7 +162,7 @@ async def _start(
         config.storage,
         node_id=lambda: node.node_id,
         submit=node.submit,
-        is_short=node.machine.is_short,
+        is_disk_full=node.machine.is_disk_full,
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
     )
     watching = asyncio.create_task(disk.run())

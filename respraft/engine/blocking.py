@@ -90,7 +90,7 @@ def _count_of(sides: tuple[bytes, bytes], args: list[bytes]) -> int:
 
 def _moved(args: list[bytes]) -> int:
     """Return how many elements BLMOVE or BRPOPLPUSH takes."""
-    if any(word.upper() not in _SIDES for word in args[3:-1]):
+    if any(arg.upper() not in _SIDES for arg in args[3:-1]):
         raise syntax_error()
     return 1
 

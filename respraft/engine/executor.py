@@ -183,7 +183,7 @@ class Executor:
             self._meter.activity.call(definition.name)
             budget.begin_nested(definition.work_of(args))
             if caller is Caller.SCRIPT:  # Its arguments are copies that no client has sent.
-                budget.spend_more_bytes(sum([len(word) for word in args]))
+                budget.spend_more_bytes(sum([len(arg) for arg in args]))
 
     def _end(self, definition: Definition, args: Args, caller: Caller, reply: Reply) -> None:
         """Count the call, and charge the entry or the turn. `Meter.count` times calls of clients later."""

@@ -92,7 +92,7 @@ def _found(specification: dict[str, Any], args: Args, start: int) -> list[bytes]
 
 
 def _of_set(args: Args) -> list[KeyUse]:
-    gets = any(word.upper() == b"GET" for word in args[3:])
+    gets = any(arg.upper() == b"GET" for arg in args[3:])
     return [KeyUse(args[1], _READ_UPDATE if gets else _UPDATE)]
 
 

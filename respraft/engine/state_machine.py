@@ -250,7 +250,7 @@ class KeyspaceMachine:
         """Return the users of the state, with their ACL rules."""
         return self._executor.resolver.users
 
-    def is_short(self, node_id: int) -> bool:
+    def is_disk_full(self, node_id: int) -> bool:
         """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""
         return b"%d" % node_id in self._keyspace.shortages
 

@@ -146,7 +146,7 @@ class UserMachine(Machine):
             self._journal_bytes_max = 2 * self._journal_bytes
         return ()
 
-    def is_short(self, _node_id: int) -> bool:
+    def is_disk_full(self, _node_id: int) -> bool:
         """Return False: a user's state machine does not know how full the disks are."""
         return False
 

@@ -51,7 +51,8 @@ LOCAL_COMMANDS_MAX: Final = 64
 NAME_BYTES_MAX: Final = 256
 """A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
 
-_GONE: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
+_ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
+"""Ends the wait of a client that has gone, or whose user was deleted."""
 
 
 class ClientConnection(ClientSocket):
@@ -437,7 +438,7 @@ class ClientConnection(ClientSocket):
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
         elif self.user is not self._asked_as and group is not None:
             data = self._encode(still_allowed(group, replies, self._queue.check))
-        elif replies and replies[0] is _GONE:
+        elif replies and replies[0] is _ABANDONED:
             self._queue.clear()
             data = b""
         else:
@@ -488,6 +489,6 @@ class ClientConnection(ClientSocket):
         gone, or its user was deleted. Unless it gets an element at this moment, its commands are dropped."""
         if self in self._server.pause:
             self._server.pause.leave(self)
-            self._registry.answer_soon(Answer(self, 1, (_GONE,)))
+            self._registry.answer_soon(Answer(self, 1, (_ABANDONED,)))
         else:
-            unblock_client(self._server, self, _GONE)
+            unblock_client(self._server, self, _ABANDONED)

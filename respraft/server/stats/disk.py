@@ -36,7 +36,7 @@ class DiskWatch:
         config: StorageConfig,
         *,
         node_id: Callable[[], int],
-        is_short: Callable[[int], bool],
+        is_disk_full: Callable[[int], bool],
         submit: Callable[[CommandGroup], Refusal | None],
         write_ms: Callable[[], float],
         free_bytes: Callable[[Path], int] | None = None,
@@ -47,7 +47,7 @@ class DiskWatch:
             path: The data directory.
             config: The limits.
             node_id: Returns the id of this node.
-            is_short: Returns whether the state says that a node has little room.
+            is_disk_full: Returns whether the state says that the disk of a node is nearly full.
             submit: Brings a command into the log.
             write_ms: Returns how long most of the last writes to the log have taken.
             free_bytes: Returns the free space of the disk with a path.
@@ -55,7 +55,7 @@ class DiskWatch:
         self._path = path
         self._config = config
         self._node_id = node_id
-        self._is_short = is_short
+        self._is_disk_full = is_disk_full
         self._submit = submit
         self._write_ms = write_ms
         self._free_bytes = free_bytes or free_bytes_of
@@ -98,7 +98,7 @@ class DiskWatch:
                 )
             self._told_s = now_s
             self._tell(b"BEGIN")
-        elif free >= ENOUGH * least and self._is_short(self._node_id()):
+        elif free >= ENOUGH * least and self._is_disk_full(self._node_id()):
             _log.info("the disk of %s has room again", self._path)
             self._told_s = 0.0
             self._tell(b"END")

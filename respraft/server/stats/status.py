@@ -212,7 +212,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         fsync_recent_us=log.fsync_us_recent,
         log_file_bytes=log.size_bytes,
         disk_free_bytes=free_bytes_of(node.config.node.data_dir),
-        disk_full=node.machine.is_short(node.node_id),
+        disk_full=node.machine.is_disk_full(node.node_id),
         clock_ms=time.time_ns() // 1_000_000,
         data_differs=data_differs,
         unloadable_items=unloadable_items,

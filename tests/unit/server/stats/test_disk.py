@@ -18,12 +18,12 @@ class Node:
         self.write_ms = 1.0
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
-        self.is_short = False
+        self.is_disk_full = False
         self.watch = DiskWatch(
             Path("/data"),
             StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
             node_id=lambda: 7,
-            is_short=lambda _: self.is_short,
+            is_disk_full=lambda _: self.is_disk_full,
             submit=self.submit,
             write_ms=lambda: self.write_ms,
             free_bytes=lambda _: self.free,
@@ -31,7 +31,7 @@ class Node:
 
     def submit(self, group: CommandGroup) -> Refusal | None:
         self.said += [b" ".join(command) for command in group.writes]
-        self.is_short = b"BEGIN" in self.said[-1]
+        self.is_disk_full = b"BEGIN" in self.said[-1]
         return self.refusal
 
     def check(self, now_s: float, free: int) -> list[bytes]:
