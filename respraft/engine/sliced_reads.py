@@ -110,8 +110,11 @@ def read_keys(
     """
     if not _may_pause(ctx):
         return part(list(all_keys(ctx)))[:most]
+    # If the scan meets a key that needs a log entry, the progress stays. So the next attempt meets it, too.
+    earlier = args.progress if isinstance(args, _Resumed) else None
+    position, keys = scan_keys(ctx, 0 if earlier is None else earlier.position, SLICE_ELEMENTS)
     progress = _take_progress(args) or _Progress()
-    progress.position, keys = scan_keys(ctx, progress.position, SLICE_ELEMENTS)
+    progress.position = position
     found = part(keys)
     progress.held += size_of(found)
     ctx.budget.set_held(0)  # The other keys of the slice are dropped.

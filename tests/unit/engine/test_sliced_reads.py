@@ -135,6 +135,17 @@ def test_the_keys_of_a_slot_are_found_in_several_turns(machine: KeyspaceMachine)
     assert (turns, keys.count(b"{tag}")) == (2, 150)
 
 
+def test_a_slice_that_meets_an_expiring_key_needs_a_log_entry_in_each_attempt(machine):
+    """The replica repeats a turn that has met such a key. A read that began anew then might never end."""
+    write(machine, *[[b"SET", b"{tag}" + number, b"v"] for number in NUMBERS[:950]])
+    commands = [[b"CLUSTER", b"COUNTKEYSINSLOT", b"0"]]
+    [(_, first_slice)] = machine.apply(2, NOON, [[b"SCAN", b"0", b"COUNT", b"100"]], [], [])
+    others = {b"{tag}" + number for number in NUMBERS[:950]} - set(first_slice)
+    write(machine, *[[b"PEXPIRE", key, b"1"] for key in sorted(others)])
+    assert turn(machine, commands) == []
+    assert [machine.read([(0, commands[0])], NOON, NOON + 1) for _ in range(2)] == [None, None]
+
+
 def test_a_long_read_ends_although_other_clients_send_the_same_command(machine: KeyspaceMachine) -> None:
     commands = [[b"LRANGE", b"list", b"0", b"-1"] for _ in range(UNIFORM_MIN)]
     *_, last = [turn(machine, commands) for _ in range(10)]
