@@ -46,7 +46,7 @@ def test_a_certificate_of_another_ca_opens_no_link(
     cluster = make_cluster(settings=files.settings("required")).start()
     cluster.stop(3)
     (tmp_path / "foreign").mkdir()
-    foreign = Files(tmp_path / "stranger")
+    foreign = Files(tmp_path / "foreign")
     files.authority.cert_pem.write_to_path(foreign.authorities)
     cluster.configure(3, **foreign.settings("required"))
     cluster.launch(3)

@@ -75,4 +75,4 @@ def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
 
 def test_a_node_starts_with_a_key_of_the_first_release_and_warns_of_it(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=1, settings={"server": {"workers": 4}}) as cluster:
-        assert "WARNING respraft.cli.main server.workers is ignored" in cluster.start().log_text(1)
+        assert "WARNING respraft.cli server.workers is ignored" in cluster.start().log_text(1)
