@@ -29,7 +29,7 @@ class Waits:
     """
 
     timeout: Callable[[list[bytes]], float | None]
-    """Returns the time in ms. 0: for ever. None: the command does not wait. May raise ReplyError."""
+    """Returns the time in ms. 0: no timeout. None: the command does not block. May raise ReplyError."""
     type: int
     """The type of the keys. Keys of other types do not concern the client."""
     takes: Callable[[list[bytes]], int]

@@ -9,6 +9,7 @@ Commands run on the event loop, so heartbeats and other clients wait for them. T
 
 A nested command is one that a transaction, a script, RAFT.IF or RAFT.ONCE calls. Work is counted in
 *elements*: one element is a key or a member, and takes about 2 us. `costs.py` converts everything else.
+The times in this module are rough guides. `make costly` measures those of transactions and scripts.
 
 What a write is charged decides its reply, and where its entry ends. So it is the same on every node, and a
 different charge or limit needs a new switch in `compat.py`. Reads run on one node, and never charge a write.

@@ -2,7 +2,7 @@
 
 A command function calls `Context.notify` for each key to which something has happened. Every node then has
 the same effects in the order of the log. Its server layer makes keyspace notifications of them, and wakes
-clients that wait for a key. Effects never influence the state, so a node collects only the effects that it
+blocked clients. Effects never influence the state, so a node collects only the effects that it
 needs.
 """
 

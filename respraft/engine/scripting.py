@@ -1,8 +1,8 @@
 """Runs scripts and functions, and gives them their access to the keyspace: `redis.call`.
 
-A script that has not written lately runs *speculatively*: as a read, without a log entry. It must not be able
-to tell. So when it wants to write, or to do anything else that differs in a read, it ends with NeedsLogEntry
-and runs again from the log.
+A script that has not written in its last runs is run *speculatively*: as a read, without a log entry. It must
+not be able to tell. So when it wants to write, or to do anything else that differs in a read, it ends with
+NeedsLogEntry and runs again from the log.
 """
 
 import logging
@@ -179,7 +179,7 @@ class Scripting:
             return False
 
     def may_only_read(self, args: Args) -> bool:
-        """Tell whether a script has not written lately, so that it should run speculatively."""
+        """Tell whether a script has not written in its last runs, so that it should run speculatively."""
         return self._reads.get(args[1], 0) >= READS_MIN
 
     def needs_log(self, args: Args) -> NeedsLogEntry:

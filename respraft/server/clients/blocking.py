@@ -501,7 +501,7 @@ class BlockedClients:
             pushes.append(((database, args[position]), kind))
 
     def _serve(self, names: Mapping[Name, int]) -> None:
-        """Try as many of the clients that wait for these keys as would find something.
+        """Try as many of the clients blocked on these keys as would find something.
 
         Each key comes with the log index of its first effect, or 0.
         """

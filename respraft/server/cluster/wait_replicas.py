@@ -37,7 +37,7 @@ class Loop(Protocol):
 
 
 class _Wait:
-    """One client that waits."""
+    """A client that is blocked in WAIT or WAITAOF."""
 
     def __init__(self, index: Index, count: int | None, make_reply: Callable[[int], Reply]) -> None:
         self.index = index

@@ -25,7 +25,7 @@ MASTER_NAME: Final = b"mymaster"
 CHANNEL: Final = b"+switch-master"
 
 LOOK_S: Final = 0.1
-"""How often this node looks who leads, while somebody has subscribed to anything."""
+"""How often this node checks for a new leader while it has subscribers."""
 
 _HELP: Final = (
     "CKQUORUM <master-name>",

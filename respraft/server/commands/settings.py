@@ -108,7 +108,7 @@ def _show_output_limits(config: Config) -> str:
 
 
 def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
-    """Take four words for each class of clients: its name, hard limit, soft limit and seconds."""
+    """Take four values for each class of clients: its name, hard limit, soft limit and seconds."""
     words = value.split()
     if len(words) % 4:
         raise refused(name, "Wrong number of arguments in buffer limit configuration.")

@@ -91,7 +91,7 @@ LEADER_CHANGES: Final = Counter(
 )
 LEADER_TRANSFERS: Final = Counter(
     "respraft_handovers_total",
-    "Number of times that this leader began to hand leadership over (begun), and that another node then led "
+    "Number of times that this leader began a leadership transfer (begun), and that another node then led "
     "(done). This happens with RAFT.TRANSFER_LEADER, and when a leader is stopped. If done is lower than "
     "begun, a successor did not answer in time.",
     ["outcome"],
@@ -163,7 +163,7 @@ COMMAND_SECONDS: Final = Histogram(
 )
 READ_BARRIER_SECONDS: Final = Histogram(
     "respraft_read_barrier_seconds",
-    "Time for a read barrier, which makes sure that reads return the newest data. About one round trip.",
+    "Time for a read barrier, which makes reads linearizable (ReadIndex). About one round trip.",
     buckets=_LATENCY_BUCKETS,
     registry=REGISTRY,
 )
@@ -187,7 +187,7 @@ FORWARDED_BATCHES: Final = Counter(
 DUPLICATES_SKIPPED: Final = Counter(
     "respraft_duplicates_skipped_total",
     "Log entries that were skipped because their batch had been applied before, or its session had ended. "
-    "This prevents that a write is executed twice after a failover.",
+    "So no write is executed twice after a failover.",
     registry=REGISTRY,
 )
 PENDING_BATCHES: Final = Gauge(
@@ -233,7 +233,7 @@ LOG_WRITTEN_BYTES: Final = Counter(
 )
 LOG_ENTRIES: Final = Gauge(
     "respraft_log_entries",
-    "Number of entries in the log. It falls whenever the beginning of the log is deleted. If it only grows, "
+    "Number of entries in the log. It falls with each log compaction. If it only grows, "
     "the state is not flushed: compare respraft_state_durable_index with respraft_applied_index.",
     registry=REGISTRY,
 )
@@ -244,8 +244,7 @@ DURABLE_INDEX: Final = Gauge(
 )
 STATE_FLUSH_SECONDS: Final = Histogram(
     "respraft_state_flush_seconds",
-    "Time for flushing the state to disk, on a thread. After each flush, the beginning of the log is "
-    "deleted.",
+    "Time for flushing the state to disk, on a thread. After each flush, the log is compacted.",
     buckets=_LATENCY_BUCKETS,
     registry=REGISTRY,
 )
@@ -253,7 +252,7 @@ SNAPSHOTS: Final = Counter(
     "respraft_snapshots_total",
     "Snapshots. 'sent': to a node that was too far behind. 'received': from another node. 'installed': "
     "replaced the state of this node. 'failed': could not be sent or opened. The node tries again. If it "
-    "fails again and again, the cluster has one working node less than it seems.",
+    "keeps failing, the cluster tolerates one failure fewer.",
     ["outcome"],  # sent | received | installed | failed
     registry=REGISTRY,
 )
@@ -283,7 +282,7 @@ BACKUPS_COMPLETED: Final = BACKUPS.labels("completed")
 BACKUPS_FAILED: Final = BACKUPS.labels("failed")
 STATES_COMPARED: Final = Counter(
     "respraft_state_comparisons_total",
-    "Comparisons of the state of all nodes, by result. `different`: the data of at least one node is wrong.",
+    "Consistency checks, by result: 'same', or 'different' if the data of at least one node is wrong.",
     ["outcome"],  # same | different
     registry=REGISTRY,
 )
