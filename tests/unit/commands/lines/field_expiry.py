@@ -20,8 +20,9 @@ _TIME: Final = st.one_of(
 _FIELDS: Final = st.one_of(
     st.lists(FIELD, min_size=1, max_size=3).map(lambda fields: [b"FIELDS", b"%d" % len(fields), *fields]),
     st.lists(FIELD, min_size=1, max_size=3).map(lambda fields: [b"fields", b"%d" % len(fields), *fields]),
-    joined(line(one_of(b"FIELDS x"), one_of(b"0 1 2 -1 x")), st.lists(FIELD, min_size=1, max_size=3)),
+    joined(line(b"FIELDS", one_of(b"0 1 2 -1 x")), st.lists(FIELD, min_size=1, max_size=3)),
 )
+"""Always with the keyword: Valkey 9.1.0 takes any word for it in some commands. respraft refuses that."""
 _PAIRS: Final = st.one_of(
     st.lists(FIELD, min_size=1, max_size=3).map(
         lambda fields: [b"FIELDS", b"%d" % len(fields), *[word for field in fields for word in (field, b"v")]]
@@ -40,7 +41,6 @@ FIELD_EXPIRY: Final = st.one_of(
         options(_TIME, line(one_of(b"KEEPTTL keepttl FNX FXX NX XX PERSIST")), most=3),
         _PAIRS,
     ),
-    # Valkey 9.1.0 takes any word for the FIELDS of HGETDEL. Valkey 9.1.2 and respraft refuse it.
-    joined(line(b"HGETDEL", KEY), _FIELDS.filter(lambda args: args[0].upper() == b"FIELDS")),
+    joined(line(b"HGETDEL", KEY), _FIELDS),
     line(b"SET", KEY, b"v"),
 )
