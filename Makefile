@@ -24,8 +24,8 @@ PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
 # Tests start hundreds of nodes, and a node starts twice as fast from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
-# tests/plugin.py chooses the number of workers.
-PARALLEL := --numprocesses auto --dist worksteal
+# One worker for each core, and at most four: with more clusters at a time, nodes are so slow that elections begin.
+PARALLEL := --numprocesses auto --maxprocesses 4 --dist worksteal
 SEEDS ?= 1000
 MINUTES ?= 1
 TARGET ?= requests

@@ -32,9 +32,6 @@ COMPILED: Final = (
 )
 """Tests that CI runs on compiled modules. They get the marker `compiled` unless they have `interpreted`."""
 
-WORKERS_MAX: Final = 4
-"""With more clusters at a time, nodes are so slow that elections begin."""
-
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
 
@@ -51,12 +48,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--quick", action="store_true", help="leave out slow tests, unless a path, -k or -m selects tests"
     )
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """Use one worker more than there are cores, because many tests wait."""
-    return min((os.cpu_count() or 1) + 1, WORKERS_MAX)
 
 
 @pytest.hookimpl(tryfirst=True)  # Before -m looks at the markers.

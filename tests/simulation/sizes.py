@@ -184,7 +184,8 @@ def places_of(full_name: str) -> list[tuple[dict[str, Any], str]]:
 
 @cache
 def _imports(path: str) -> set[tuple[str | None, str]]:
-    statements = ast.parse(Path(path).read_text(encoding="utf-8")).body
+    source = Path(path).with_name(Path(path).name.partition(".")[0] + ".py")  # Also of a compiled module.
+    statements = ast.parse(source.read_text(encoding="utf-8")).body
     return {
         (each.module, it.name) for each in statements if type(each) is ast.ImportFrom for it in each.names
     }
