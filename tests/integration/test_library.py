@@ -400,7 +400,9 @@ def test_a_node_stores_its_log_where_it_is_told(tmp_path: Path) -> None:
     for total in (1, 2):  # The log store stays open when the node stops.
         with node:
             assert node.write(b"1") == total
-            assert node.entry(log.last_index()).commands == ((b"1",),)
+            # An entry that raises the feature level may follow the write.
+            stored = [node.entry(index).commands for index in range(log.first_index(), log.last_index() + 1)]
+            assert [commands for commands in stored if commands][-1] == ((b"1",),)
     assert (log.identity().node_id, log.identity().start_counter) == (1, 2)
     assert not (tmp_path / "raft").exists()
     with pytest.raises(respraft.StartRefused, match="do not belong together"):
