@@ -1,4 +1,4 @@
-"""Is it slower than it was? A run next to a kept one, such as `benchmarks/0.1.0.json`.
+"""Is it slower than it was? A run next to one that `--json` has kept.
 
 Two runs are of two days and perhaps of two machines. So respraft is not compared with itself but by what it
 does as a share of what redis-server does in the same run; where one of the runs has no redis-server, by
