@@ -6,6 +6,7 @@ import shutil
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -192,7 +193,11 @@ def test_a_store_can_be_closed_during_a_compaction(tmp_path: Path) -> None:
 
 
 def size_of_tables(path: Path) -> int:
-    return sum(file.stat().st_size for file in path.glob("*.sst"))
+    size = 0
+    for file in path.glob("*.sst"):
+        with suppress(FileNotFoundError):  # A compaction deletes files meanwhile.
+            size += file.stat().st_size
+    return size
 
 
 def test_an_iteration_shows_no_later_writes(disk: Disk) -> None:
