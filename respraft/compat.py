@@ -82,6 +82,8 @@ class Compat:
         """A script can iterate over a table that has tables or functions as keys."""
         self.fingerprints: Final = level >= 3
         """The state contains a fingerprint (`replica/fingerprints.py`)."""
+        self.long_commands: Final = level >= 3
+        """A write that reaches a limit for work is no error: it runs in a worker (`replica/gate.py`)."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
 

@@ -19,7 +19,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.replica.applier import META_APPLIED, decode_applied
-from respraft.replica.payload import EMPTY, KIND_BATCH, UnknownPayload, parse_commands, read_header
+from respraft.replica.payload import EMPTY, UnknownPayload, has_commands, parse_commands, read_header
 from respraft.replica.state_machine import META_PREFIX, Command
 from respraft.resp.quoting import quote
 from respraft.storage.directory import new_file
@@ -119,7 +119,7 @@ def _look(config: Config, log: RocksLog, index: int, term: int) -> Poison:
         )
     [entry] = log.entries(index, index + 1, 0)
     try:
-        if entry.kind == KIND_CONFIGURATION or read_header(entry.payload)[0] != KIND_BATCH:
+        if entry.kind == KIND_CONFIGURATION or not has_commands(read_header(entry.payload)[0]):
             raise UnknownPayload("it has no commands of clients")
         commands, databases = parse_commands(entry.payload)
     except UnknownPayload as error:

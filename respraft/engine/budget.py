@@ -81,6 +81,12 @@ class Budget:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.compat = NEW_CLUSTER
+        self.in_worker = False
+        """Whether this is the keyspace of a worker, where a long command has no limit for work."""
+        self.may_be_long = False
+        """Whether the client's command may run in a worker. The executor sets it before the command."""
+        self.has_too_much_work = False
+        """Whether the client's command has reached a limit for work."""
         self._keyspace: Final = keyspace
         self._rows: Final = keyspace.budget
 
@@ -193,9 +199,11 @@ class Budget:
         return size > HEAVY_BYTES
 
     def _begin(self, work_max: int, *, is_write: bool) -> None:
-        self.work_max = self._work_left = work_max
+        is_unlimited = self.in_worker and self.may_be_long
+        self.has_too_much_work = False
+        self.work_max = self._work_left = _UNLIMITED if is_unlimited else work_max
         self._bytes_left = COMMAND_BYTES_MAX
-        self._units_left = COMMAND_WORK_MAX
+        self._units_left = _UNLIMITED if is_unlimited else COMMAND_WORK_MAX
         self._more_work = self._script_work = self._reply_bytes = self._nested_reply_bytes = 0
         self._is_write, self.is_nested = is_write, False
         self.counts_rows = self.compat.charges_rows or not is_write
@@ -218,7 +226,12 @@ class Budget:
     @property
     def is_exhausted(self) -> bool:
         """Whether the client's command has reached a limit."""
-        return self._work_left < 0 or self._bytes_left < 0
+        return self._work_left < 0 or self._bytes_left < 0 or self.needs_worker
+
+    @property
+    def needs_worker(self) -> bool:
+        """Whether the client's command has failed only because it runs on the event loop."""
+        return self.may_be_long and not self.in_worker and (self._work_left < 0 or self.has_too_much_work)
 
     def exhaust(self, limit: int) -> ReplyError:
         """Use up the bytes of the client's command, which has passed this limit. Return its error."""
@@ -319,7 +332,7 @@ class Budget:
         if self._units_left < 0:
             self._work_left = -1
             raise too_much_work()
-        shares = self.compat.scripts_share_work
+        shares = self.compat.scripts_share_work and not self.in_worker
         self._paid_until = self._work_left - SCRIPT_FREE_WORK if shares else -_UNLIMITED
         return self._units_left
 

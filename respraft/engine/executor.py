@@ -47,7 +47,7 @@ from respraft.engine.sliced_reads import Unfinished
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.state_machine import ContinueLater
+from respraft.replica.state_machine import ContinueLater, TooLong
 from respraft.resp.errors import ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
 from respraft.storage.interface import StorageFailed
@@ -62,6 +62,10 @@ _READS_TOO_LONG: Final = ReplyError(
     "BUSY",
     "the reads in this pipeline are too long together. Send this read again, in a pipeline without writes",
 )
+
+
+class _NeedsWorker(Exception):
+    """A client's command has reached a limit for work, and is undone. It must run again in a worker."""
 
 
 class Caller(Enum):
@@ -151,6 +155,9 @@ class Executor:
             raise
         except Exception as error:
             self.context.undo(mark)
+            if caller is Caller.CLIENT and self.budget.needs_worker:
+                self.budget.end_write(0, has_batch=False)
+                raise _NeedsWorker from None
             reply = self._reply_to_failure(definition, error, caller)
         finally:
             keyspace.marks.pop()
@@ -175,6 +182,7 @@ class Executor:
         if caller is Caller.CLIENT:
             self._meter.activity.command(definition.name)
             self.scripting.begin_command()
+            budget.may_be_long = self.context.is_write and self._allows_long_commands()
             if self.context.is_write:
                 budget.begin_write(is_transaction=definition is self._transaction)
             else:
@@ -184,6 +192,9 @@ class Executor:
             budget.begin_nested(definition.work_of(args))
             if caller is Caller.SCRIPT:  # Its arguments are copies that no client has sent.
                 budget.spend_more_bytes(sum([len(arg) for arg in args]))
+
+    def _allows_long_commands(self) -> bool:
+        return self.context.compat.long_commands and self._keyspace.settings.long_command_timeout > 0
 
     def _end(self, definition: Definition, args: Args, caller: Caller, reply: Reply) -> None:
         """Count the call, and charge the entry or the turn. `Meter.count` times calls of clients later."""
@@ -325,6 +336,8 @@ class Executor:
             while position < end and self.budget.entry_allows_write():
                 context.revision = revision + position
                 position = self._call_next(calls, position, end, Caller.CLIENT, outcomes)
+        except _NeedsWorker:
+            outcomes.append(TooLong())
         finally:
             context.allow_writes(allowed=False)
         return position

@@ -1,10 +1,10 @@
-"""What the executor returns for a client's command: its reply, or one of three other outcomes."""
+"""What the executor returns for a client's command: its reply, or one of the other outcomes."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias, cast
 
-from respraft.replica.state_machine import Command, ContinueLater
+from respraft.replica.state_machine import Command, ContinueLater, TooLong
 from respraft.resp.replies import Reply
 
 
@@ -22,7 +22,7 @@ class KeysRead:
     reply: Reply
 
 
-Outcome: TypeAlias = Reply | NeedsLog | KeysRead | ContinueLater
+Outcome: TypeAlias = Reply | NeedsLog | KeysRead | ContinueLater | TooLong
 
 
 def replies_of(outcomes: Sequence[Outcome]) -> Sequence[Reply]:

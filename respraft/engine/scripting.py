@@ -26,7 +26,14 @@ from respraft.engine.numbers import parse_int64
 from respraft.engine.resolver import Resolver
 from respraft.keyspace.record import STREAM
 from respraft.lua import functions
-from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, NeedsSeed
+from respraft.lua.interpreter import (
+    DEFAULT_LIMITS,
+    Interpreter,
+    Limits,
+    NeedsSeed,
+    too_much_memory,
+    too_much_work,
+)
 from respraft.lua.shebang import script_flags
 from respraft.lua.state import NO_SEED
 from respraft.lua.strings import TOO_MANY_UNITS
@@ -44,6 +51,8 @@ TEXT_BYTES_MAX: Final = 1000
 
 _DIFFER_IN_READS: Final = frozenset({b"HRANDFIELD", b"RANDOMKEY", b"SRANDMEMBER", b"TIME", b"ZRANDMEMBER"})
 """Commands that draw from the node's random numbers, or read its clock, if they run without a log entry."""
+
+_WORKER_LIMITS: Final = Limits(1 << 50, 2 << 30, 2 << 30)
 
 _SEED_BITS: Final = 48
 _WORD: Final = (1 << 64) - 1
@@ -146,7 +155,7 @@ class Scripting:
     @property
     def interpreter(self) -> Interpreter:
         if self._interpreter is None:
-            self._interpreter = Interpreter(self.limits)
+            self._interpreter = Interpreter(_WORKER_LIMITS if self._ctx.budget.in_worker else self.limits)
         return self._interpreter
 
     def usage(self) -> ScriptUsage:
@@ -221,6 +230,9 @@ class Scripting:
         self._begin(read_only=must_read or script.read_only)
         try:
             return interpreter.run(script, args[3:], keys, self, self._seed())
+        except ReplyError as error:
+            self._note_limit(error)
+            raise
         except (NeedsLogEntry, NeedsSeed):
             raise self.needs_log(args) from None
         finally:
@@ -234,6 +246,9 @@ class Scripting:
         try:
             seed = self._seed()
             return functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
+        except ReplyError as error:
+            self._note_limit(error)
+            raise
         except (NeedsLogEntry, NeedsSeed):
             raise self.needs_log(args) from None
         finally:
@@ -261,6 +276,10 @@ class Scripting:
         self._read_only = read_only
         self._is_speculative = not read_only and not ctx.is_write
         self._has_written = False
+
+    def _note_limit(self, error: ReplyError) -> None:
+        if error in (too_much_work(), too_much_memory()):
+            self._ctx.budget.has_too_much_work = True
 
     def _end(self, args: Args) -> None:
         ctx = self._ctx

@@ -17,16 +17,19 @@ from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import no_receivers
 from respraft.engine.executor import Executor
+from respraft.engine.long_writes import LongWriteRun, error_of
 from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
-from respraft.replica.state_machine import ContinueLater
-from respraft.resp.replies import checksum
+from respraft.replica.state_machine import ContinueLater, LongRun, LongWrite, Verdict
+from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
+from respraft.worker.inline import InlineWorkers
+from respraft.worker.interface import Workers
 
 EXPIRED_KEYS_MAX: Final = 200
 """Expired keys that an entry without commands removes at most: about 1 ms of work."""
@@ -52,6 +55,7 @@ class KeyspaceMachine:
         replay: Replay | None = None,
         rng: random.Random | None = None,
         meter: Meter | None = None,
+        workers: Workers | None = None,
         read_bytes_max: int = CACHE_BYTES_MAX,
         changed_bytes_max: int = CHANGED_BYTES_MAX,
     ) -> None:
@@ -63,12 +67,14 @@ class KeyspaceMachine:
             replay: Needed if the log can have entries of the first release.
             rng: Randomness for reads (RANDOMKEY). Writes draw from the log.
             meter: Measures the commands.
+            workers: Run long commands. None: they run at once, in this process.
             read_bytes_max: Memory for rows that were read.
             changed_bytes_max: Memory for changes, until they are in the store.
         """
         self.meter: Final = meter or Meter()
         self._lookup = self.meter.lookup = lookup
         self._replay = replay
+        self._workers = workers or InlineWorkers()
         self._rng = random.Random() if rng is None else rng
         self._read_bytes_max = read_bytes_max
         self._changed_bytes_max = changed_bytes_max
@@ -145,6 +151,27 @@ class KeyspaceMachine:
         self.activity.command(b"")
         self._run_load += self._executor.budget.entry_load()
         return outcomes
+
+    def begin_long(self, write: LongWrite) -> LongRun:
+        """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
+        self._keyspace.begin_flush()
+        return LongWriteRun(
+            write,
+            workers=self._workers,
+            store=self._store,
+            lookup=self._lookup,
+            level=self._compat.level,
+            timeout_ms=self._keyspace.settings.long_command_timeout,
+            installed=self._reopen,
+        )
+
+    def _reopen(self) -> int:
+        self.restore(self._store)
+        return self._wanted_effects
+
+    def drop_long(self, _write: LongWrite, verdict: Verdict) -> Reply:
+        """Return the reply to a long write that does not count."""
+        return error_of(verdict, self._keyspace.settings.long_command_timeout)
 
     def checksum(self, replies: list[Outcome], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""

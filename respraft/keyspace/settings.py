@@ -18,6 +18,7 @@ DEFAULTS: Final = {
     "hll-sparse-max-bytes": 3000,
     "list-compress-depth": 0,
     "list-max-listpack-size": -2,
+    "long-command-timeout": 30_000,
     "notify-keyspace-events": 0,
     "set-max-intset-entries": 512,
     "stream-node-max-bytes": 4096,
@@ -26,9 +27,9 @@ DEFAULTS: Final = {
     "zset-max-listpack-entries": 128,
     "zset-max-listpack-value": 64,
 }
-"""The settings with their defaults. All but those for RAFT.WATCH and keyspace notifications are those of
-Redis 7.0. The state has only what differs from the defaults. So a release that changes a default also needs a
-new feature level."""
+"""The settings with their defaults. All but those for long commands, RAFT.WATCH and keyspace
+notifications are those of Redis 7.0. The state has only what differs from the defaults. So a release that
+changes a default also needs a new feature level."""
 
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 
@@ -44,6 +45,8 @@ class Settings:
     """Has no effect: RocksDB compresses what it writes."""
     list_max_listpack_size: int
     """The size of a list node. Positive: elements; -1 to -5: 4, 8, 16, 32 or 64 KiB."""
+    long_command_timeout: int
+    """Milliseconds that a long command may run. 0: long commands are refused."""
     notify_keyspace_events: int
     """Bits for the letters (`server/pubsub/keyspace_notifications.py`). 0: each node uses its configuration
     file."""

@@ -10,7 +10,14 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, NOBODY, Index, NodeId, Term
 from respraft.raft.message import Entry as RaftEntry
-from respraft.replica.payload import KIND_BATCH, KIND_LEVEL, KIND_OPEN, parse_commands, parse_header
+from respraft.replica.payload import (
+    KIND_LEVEL,
+    KIND_OPEN,
+    KIND_VERDICT,
+    has_commands,
+    parse_commands,
+    parse_header,
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,8 +114,8 @@ def _entry(entry: RaftEntry) -> Entry:
         kind, members = "members", _members(Configuration.decode(entry.payload))
     elif entry.payload:
         payload_kind = parse_header(entry.payload)[0]
-        kind = {KIND_OPEN: "session", KIND_LEVEL: "level"}.get(payload_kind, "time")
-        if payload_kind == KIND_BATCH:
+        kind = {KIND_OPEN: "session", KIND_LEVEL: "level", KIND_VERDICT: "verdict"}.get(payload_kind, "time")
+        if has_commands(payload_kind):
             kind, commands = "commands", _commands(entry.payload)
     return Entry(
         index=entry.index,

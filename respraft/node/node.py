@@ -185,6 +185,7 @@ class ConsensusNode(Generic[M]):
             return
         if self._has_driver:
             self.driver.stop()
+            self.replica.gate.abandon()
             await self._close_ends()
         self.machine.flush()
 
@@ -207,6 +208,11 @@ class ConsensusNode(Generic[M]):
         """Transfer leadership from any node to node `to`. See `Replica.ask_for_transfer`."""
         self.driver.wake()
         self.replica.ask_for_transfer(to, client)
+
+    def kill_long_write(self, client: NodeClient) -> bool:
+        """Ask the leader to drop the long write. See `Gate.kill`."""
+        self.driver.wake()
+        return self.replica.kill_long_write(client)
 
     async def hand_over(self, to: NodeId = NOBODY) -> None:
         """If this node leads, transfer leadership to `to` (NOBODY: the best voter), and wait."""

@@ -336,6 +336,11 @@ class RaftLog:
         """Note that the state machine has stopped early. `take_committed()` returns the rest again."""
         self.handed_index = self.applied_index
 
+    def hand_out_again(self) -> None:
+        """Note that the state machine takes the first entry that it has handed back. It has kept a copy."""
+        assert self.has_committed(), "no entry was handed back"
+        self.handed_index += 1
+
     def switch_state(self, index: Index) -> None:
         """Note that another state has replaced the present one. It contains all entries up to `index`."""
         assert (

@@ -97,6 +97,15 @@ class RaftNode(RaftState):
         """Whether this node leads and is not transferring leadership."""
         return self.role is Role.LEADER and self.transfer is None
 
+    @property
+    def may_apply(self) -> bool:
+        """Whether the current term is on disk.
+
+        Otherwise a crash could erase the term after this node applied an entry, and the node would then
+        follow an older leader that lacks the entry.
+        """
+        return self.durable_term == self.term
+
     def read_index(self, token: object) -> None:
         """Ask for the index that must be applied before a new read may run. A later `Ready` has the answer.
 
@@ -274,9 +283,7 @@ class RaftNode(RaftState):
         more = self.role is Role.LEADER and leader.prepare_output(self)
         write = self.begin_write() if write_allowed and self.write_in_flight is None else None
         self.release_durable()
-        # Apply only when the current term is on disk. Otherwise a crash could erase the term after this node
-        # applied an entry, and the node would then follow an older leader that lacks the entry.
-        applies = apply_allowed and self.durable_term == self.term
+        applies = apply_allowed and self.may_apply
         committed = self.log.take_committed(COMMITTED_BYTES_MAX) if applies else []
         ready = Ready(
             self.messages,

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, KIND_NORMAL, Entry, Index, NodeId
 from respraft.raft.quorum import ConfigurationHistory
-from respraft.replica.payload import KIND_BATCH, KIND_OPEN, parse_header, read_header
+from respraft.replica.payload import KIND_OPEN, has_commands, parse_header, read_header
 from respraft.replica.session import SessionTable
 
 
@@ -44,7 +44,7 @@ class Admission:
             if entry.kind != KIND_NORMAL or not entry.payload:
                 continue
             kind, first, second = parse_header(entry.payload)
-            if kind == KIND_BATCH:
+            if has_commands(kind):
                 self._table.advance(first, second)
             elif kind == KIND_OPEN:
                 self._table.open(first, second, entry.index)

@@ -17,6 +17,8 @@ class Refusal(enum.Enum):
     """No leader was found in time: not executed."""
     BUSY = enum.auto()
     """Too many bytes are in flight: not executed."""
+    LONG_WRITE = enum.auto()
+    """A long write has kept these commands waiting for too long: not executed."""
     NO_CLUSTER = enum.auto()
     """This node is not a member of a cluster: not executed."""
     LOADING = enum.auto()

@@ -7,6 +7,7 @@ fingerprint, and the newest committed configuration."""
 
 import struct
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 from respraft.compat import FEATURE_LEVEL, FIRST_RELEASE, at_level, is_first_release_configuration
@@ -14,19 +15,29 @@ from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
 from respraft.replica.feature_level import check_level, decode_level
-from respraft.replica.fingerprints import Fingerprints
+from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
-    KIND_BATCH,
     KIND_LEVEL,
     KIND_OPEN,
+    has_commands,
     parse_commands,
     parse_header,
 )
 from respraft.replica.proposer import Proposer
 from respraft.replica.rollback_check import has_start_counter
 from respraft.replica.session import SessionTable
-from respraft.replica.state_machine import AttachedRead, Command, Effect, Machine, Reply
+from respraft.replica.state_machine import (
+    AttachedRead,
+    Command,
+    Effect,
+    LongRun,
+    LongWrite,
+    Machine,
+    Reply,
+    TooLong,
+    Verdict,
+)
 from respraft.replica.status import ReplicaCounters, Samples
 from respraft.version import VERSION
 
@@ -38,6 +49,7 @@ META_SESSIONS: Final = b"sessions"
 META_CONFIGURATION: Final = b"configuration"
 META_LEVEL: Final = b"level"
 META_FINGERPRINT: Final = b"fingerprint"
+META_UNEXECUTED: Final = b"unexecuted"
 
 _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
@@ -100,6 +112,8 @@ class Applier:
         self.level = decode_level(machine.meta(META_LEVEL), self._level_max)
         machine.use_level(self.level)
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
+        self.unexecuted_index: Index = int(machine.meta(META_UNEXECUTED) or 0)
+        """The last batch whose first write has not run, because it was too long or was dropped; 0: none."""
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
         self._old_configuration = is_first_release_configuration(configuration)
@@ -143,7 +157,7 @@ class Applier:
         assert entries[0].index == self.index + 1, "entries are applied without a gap"
         answers: list[Answer] = []
         meta: dict[bytes, bytes] = {}
-        level = self.level
+        level, unexecuted = self.level, self.unexecuted_index
         activity = self.machine.activity
         try:
             for entry in entries:
@@ -171,6 +185,8 @@ class Applier:
         meta[META_SESSIONS] = self.sessions.encode()
         if self.level > level:
             meta[META_LEVEL] = b"%d" % self.level
+        if self.unexecuted_index > unexecuted:
+            meta[META_UNEXECUTED] = b"%d" % self.unexecuted_index
         if at_level(self.level).fingerprints:
             meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
@@ -179,7 +195,7 @@ class Applier:
 
     def _apply_payload(self, entry: Entry, now_ms: float, samples: Samples) -> list[Answer]:
         kind, first, second = parse_header(entry.payload)
-        if kind == KIND_BATCH:
+        if has_commands(kind):
             return self._apply_batch(entry, first, second, now_ms, samples)
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
@@ -224,20 +240,97 @@ class Applier:
         samples.batch_ms.append(now_ms - batch.created_ms)
         samples.batch_commands.append(len(commands))
         reads = batch.attached_reads()
-        replies = self._run(entry, commands, databases, reads)
+        replies, is_too_long = self._run(entry, commands, databases, reads)
         if len(replies) < len(commands) + len(reads):
-            self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
+            rest, begun = batch.take_rest(replies)
+            if is_too_long and (begun or rest):
+                begun = begun or [rest.pop(0)]
+                begun[0].is_long = True
+            self._proposer.submit_rest(rest, begun, now_ms)
         return batch.answers(replies, entry.index)
 
     def _run(
         self, entry: Entry, commands: Sequence[Command], databases: list[int], reads: Sequence[AttachedRead]
-    ) -> list[Reply]:
-        """Run the commands of a batch, and add what its writes have produced to the fingerprint."""
+    ) -> tuple[list[Reply], bool]:
+        """Run the commands of a batch, and add what its writes have produced to the fingerprint.
+
+        Returns:
+            The replies, and whether the entry has ended in front of a write that is too long.
+        """
         replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads)
+        is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
+        if is_too_long:
+            replies.pop()
+            if not _of_writes(replies, reads):
+                self.unexecuted_index = entry.index
         fingerprints = self.fingerprints
         if fingerprints.since:
             fingerprints.value = self.machine.checksum(_of_writes(replies, reads), fingerprints.value)
-        return replies
+        return replies, is_too_long
+
+    # A long entry. `Gate` calls these methods in place of `apply`.
+
+    def is_next(self, entry: Entry) -> bool:
+        """Tell whether a batch is the next one of its session. Otherwise `apply` skips it."""
+        _, session, sequence = parse_header(entry.payload)
+        return self.sessions.is_next(session, sequence)
+
+    def long_write(self, entry: Entry) -> LongWrite:
+        """Return the write of a long entry, which is the next one to apply."""
+        decoded = self.decoded.pop(entry.index, None)
+        is_decoded = decoded is not None and decoded[0] is entry.payload
+        commands, databases = decoded[1] if decoded and is_decoded else parse_commands(entry.payload)
+        _, session, sequence = parse_header(entry.payload)
+        sessions = self.sessions.copy()
+        sessions.advance(session, sequence)
+        meta = {
+            META_APPLIED: encode_applied(entry.index, entry.term, entry.time_ms),
+            META_SESSIONS: sessions.encode(),
+        }
+        return LongWrite(
+            entry.index,
+            entry.time_ms,
+            commands[0],
+            databases[0] if databases else 0,
+            self.fingerprints.value,
+            partial(with_fingerprint, meta, self.fingerprints.since),
+        )
+
+    def keep_long(self, entry: Entry, run: LongRun, now_ms: float) -> tuple[list[Answer], list[Effect]]:
+        """Apply a long entry by taking over what its worker has produced. Return answers and effects."""
+        kept = run.keep()
+        if self.fingerprints.since:
+            self.fingerprints.value = kept.fingerprint
+        return self._end_long(entry, kept.reply, now_ms), kept.effects
+
+    def drop_long(self, entry: Entry, write: LongWrite, verdict: Verdict, now_ms: float) -> list[Answer]:
+        """Apply a long entry without its write."""
+        self.unexecuted_index = entry.index
+        self.machine.commit({**write.meta(write.fingerprint), META_UNEXECUTED: b"%d" % entry.index})
+        return self._end_long(entry, self.machine.drop_long(write, verdict), now_ms)
+
+    def _end_long(self, entry: Entry, reply: Reply, now_ms: float) -> list[Answer]:
+        _, session, sequence = parse_header(entry.payload)
+        self.sessions.advance(session, sequence)
+        self.fingerprints.entry_applied()
+        self.index, self.term, self.log_time_ms = entry.index, entry.term, entry.time_ms
+        self._counters.commands_applied += 1
+        if session != self._proposer.session:
+            return []
+        batch = self._proposer.applied(sequence, now_ms)
+        self._counters.own_batches += 1
+        self._counters.own_commands += 1
+        replies = [reply]
+        if batch.groups:  # Otherwise its client has been refused.
+            batch.groups[0].is_long = False
+            if batch.groups[0].count > 1:
+                self._proposer.submit_rest(*batch.take_rest(replies), now_ms)
+        return batch.answers(replies, entry.index)
+
+
+def with_fingerprint(meta: dict[bytes, bytes], since: Index, value: int) -> dict[bytes, bytes]:
+    """Return `meta` and a fingerprint of the series that began at `since`."""
+    return {**meta, META_FINGERPRINT: encode_fingerprint(VERSION, since, value if since else 0)}
 
 
 def _of_writes(replies: list[Reply], reads: Sequence[AttachedRead]) -> list[Reply]:

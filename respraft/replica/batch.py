@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from respraft.raft.message import Index
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.payload import EMPTY, Body
+from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body
 from respraft.replica.state_machine import AttachedRead, Command, Reply
 
 
@@ -33,6 +33,11 @@ class Batch:
         self.handed_ms = 0.0  # When a sequence was given; 0 before.
         self.sequence = 0
         self._body: Body | None = None
+
+    @property
+    def is_long(self) -> bool:
+        """Whether the batch becomes a long entry. Then it has one group, and only its first write runs."""
+        return bool(self.groups) and self.groups[0].is_long
 
     def add(self, group: CommandGroup) -> None:
         """Append a client's group."""
@@ -63,8 +68,10 @@ class Batch:
             pack_bytes_min: See `RaftConfig`.
         """
         if self._body is None:
-            self._body = Body(*self.writes(), pack_bytes_min)
-        return self._body.payload(session, self.sequence)
+            commands, databases = self.writes()
+            count = 1 if self.is_long else len(commands)
+            self._body = Body(commands[:count], databases[:count], pack_bytes_min)
+        return self._body.payload(session, self.sequence, KIND_LONG if self.is_long else KIND_BATCH)
 
     def writes(self) -> tuple[list[Command], list[int]]:
         """Return the writes of all groups, and the database of each. No databases: all are 0."""
@@ -141,14 +148,17 @@ class Batch:
         self._body = EMPTY
         return answers
 
-    def lose_replies(self) -> tuple[list[Answer], list[CommandGroup]]:
+    def lose_replies(self, *, has_begun: bool) -> tuple[list[Answer], list[CommandGroup]]:
         """Handle a batch that another node applied, so that its replies are not known here.
+
+        Args:
+            has_begun: Its first write is known to have run.
 
         Returns:
             A refusal for each group with writes, and the groups without writes, which can be read again.
         """
         groups, self.groups = self.groups, []
-        # The first write has run. The others have not if the log entry has ended early.
-        reason = Refusal.REPLY_LOST if self.writes_total == 1 else Refusal.OUTCOME_UNKNOWN
+        # Later writes have not run if the log entry has ended early.
+        reason = Refusal.REPLY_LOST if has_begun and self.writes_total == 1 else Refusal.OUTCOME_UNKNOWN
         lost = refuse([group for group in groups if group.writes], reason)
         return lost, [group for group in groups if not group.writes]

@@ -18,7 +18,17 @@ class CommandGroup:
     A client has one group in flight at a time.
     """
 
-    __slots__ = ("arrived_ms", "client", "database", "reads", "replies", "request_bytes", "stale", "writes")
+    __slots__ = (
+        "arrived_ms",
+        "client",
+        "database",
+        "is_long",
+        "reads",
+        "replies",
+        "request_bytes",
+        "stale",
+        "writes",
+    )
 
     def __init__(
         self,
@@ -46,6 +56,8 @@ class CommandGroup:
         self.reads = reads
         self.request_bytes = request_bytes
         self.stale = stale
+        self.is_long = False
+        """The next command is a write that has reached a limit for work. It needs a long entry."""
         self.arrived_ms = 0.0
         """When the replica accepted the group, on its monotonic clock."""
         self.replies: Sequence[Reply] = ()

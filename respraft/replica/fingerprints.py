@@ -18,6 +18,11 @@ ENTRIES_KEPT: Final = 16_384
 """A node knows its fingerprints after at least this many of its last entries, for peers that are behind."""
 
 
+def encode_fingerprint(version: str, since: Index, value: int) -> bytes:
+    """Return a fingerprint as the state stores it."""
+    return b"%b %d %d" % (version.encode(), since, value)
+
+
 class Fingerprints:
     """The fingerprints of one node after its last entries."""
 
@@ -41,7 +46,7 @@ class Fingerprints:
 
     def encode(self) -> bytes:
         """Return the newest fingerprint as the state stores it."""
-        return b"%b %d %d" % (self.version.encode(), self.since, self.value)
+        return encode_fingerprint(self.version, self.since, self.value)
 
     def begin(self, index: Index) -> None:
         """Begin a series at the entry that is being applied."""

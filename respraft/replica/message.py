@@ -58,6 +58,19 @@ class TransferRequest(msgspec.Struct, tag=36, array_like=True, frozen=True):
     to: NodeId
 
 
+class WorkerReport(msgspec.Struct, tag=38, array_like=True, frozen=True):
+    """Follower to leader: the state of its worker for the long entry `index` (`gate.py`).
+
+    There is no answer. The sender repeats the message until it sees the verdict.
+    """
+
+    sender: NodeId
+    term: Term
+    index: Index
+    running: bool
+    kill: bool  # A client has asked to drop the write.
+
+
 class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):
     """Server to server: a bus message, which is not part of the replicated state. The replica never sees it.
 

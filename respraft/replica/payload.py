@@ -4,6 +4,8 @@
     OPEN    kind u8 = 2 | node id u64 | nonce u64
     TIME    kind u8 = 3 | 0 u64, or 1 to compare states | 0 u64
     LEVEL   kind u8 = 4 | feature level u64 | 0 u64
+    LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
+    VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
 
 Forms of a body:
 
@@ -34,6 +36,8 @@ KIND_BATCH: Final = 1
 KIND_OPEN: Final = 2
 KIND_TIME: Final = 3
 KIND_LEVEL: Final = 4
+KIND_LONG: Final = 5
+KIND_VERDICT: Final = 6
 
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
@@ -96,11 +100,11 @@ class Body:
             if len(packed) <= size - size // PACK_SPARES:
                 self._form, self._data = self._form + FORM_PACKED, packed
 
-    def payload(self, session: int, sequence: int) -> bytes:
+    def payload(self, session: int, sequence: int, kind: int = KIND_BATCH) -> bytes:
         """Return the payload of a batch with this body."""
         if self._form >= FORM_PACKED:
-            return _PACKED_HEADER.pack(KIND_BATCH, session, sequence, self._form, self._size) + self._data
-        return _BATCH_HEADER.pack(KIND_BATCH, session, sequence, self._form) + self._data
+            return _PACKED_HEADER.pack(kind, session, sequence, self._form, self._size) + self._data
+        return _BATCH_HEADER.pack(kind, session, sequence, self._form) + self._data
 
 
 EMPTY: Final = Body((), (), PACKED_BYTES_MAX)
@@ -115,6 +119,16 @@ def open_payload(node_id: int, nonce: int) -> bytes:
 def level_payload(level: int) -> bytes:
     """Return the payload that raises the feature level of the cluster (`feature_level.py`)."""
     return _HEADER.pack(KIND_LEVEL, level, 0)
+
+
+def verdict_payload(index: int, verdict: int) -> bytes:
+    """Return the payload that decides the long entry `index`."""
+    return _HEADER.pack(KIND_VERDICT, index, verdict)
+
+
+def has_commands(kind: int) -> bool:
+    """Tell whether a payload of this kind is a batch: it has a session, a sequence and a body."""
+    return kind in (KIND_BATCH, KIND_LONG)
 
 
 def read_header(payload: bytes) -> tuple[int, int, int]:
@@ -139,14 +153,14 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
         UnknownPayload: This version does not know the kind.
     """
     kind, first, second = read_header(payload)
-    if not KIND_BATCH <= kind <= KIND_LEVEL:
+    if not KIND_BATCH <= kind <= KIND_VERDICT:
         raise UnknownPayload(f"payload kind {kind} is not known to this version of respraft")
     return kind, first, second
 
 
 def size_of(payload: bytes) -> int:
     """Return the size of a payload before it was compressed."""
-    if len(payload) > _PACKED_HEADER.size and payload[0] == KIND_BATCH and payload[FORM_AT] >= FORM_PACKED:
+    if len(payload) > _PACKED_HEADER.size and has_commands(payload[0]) and payload[FORM_AT] >= FORM_PACKED:
         size: int = _PACKED_HEADER.unpack_from(payload)[4]
         return size
     return len(payload)
@@ -179,10 +193,13 @@ def parse_foreign(payload: bytes, databases_max: int) -> tuple[Sequence[Command]
     Raises:
         UnknownPayload: The payload is not a batch, or nodes cannot apply it.
     """
-    if parse_header(payload)[0] != KIND_BATCH:
+    kind = parse_header(payload)[0]
+    if not has_commands(kind):
         raise UnknownPayload("the payload of another node is not a batch")
     commands, databases = parse_commands(payload)
     count = len(commands)
+    if kind == KIND_LONG and count != 1:
+        raise UnknownPayload(f"a long entry with {count} commands")
     if count > COMMANDS_MAX:
         raise UnknownPayload(f"a batch of {count} commands; the limit is {COMMANDS_MAX}")
     if not isinstance(commands, Columns) and not all(commands):

@@ -15,10 +15,14 @@ Commands are collected in batches. A batch goes through these states:
 * All outstanding batches are sent again to a new leader, when the link to the leader comes back, and when a
   batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
   an election timeout, it is asked.
+* A long write has a batch of its own. Behind it, and while this node waits in front of any long entry, no
+  batch gets a sequence. So these batches can still be refused as not executed. Outstanding batches do not
+  time out meanwhile, as long as there is a leader.
 
 The leader may be this node. `Forwarding` knows where the payloads go.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -38,7 +42,7 @@ batches would not make a client faster, because it waits for one at a time.
 """
 
 PARKED_SLICE_MS: Final = 50.0
-"""While there is no leader, a new batch begins after this time. So commands are refused when `park_ms` is
+"""While no batch can leave, a new batch begins after this time. So commands are refused when their time is
 over, and not much later."""
 
 Deliver = Callable[[int, list[bytes]], None]
@@ -78,6 +82,8 @@ class Proposer:
         self._gathering = GroupCommit()
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
         self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
+        self.gate_is_closed = False  # This node waits in front of a long entry (`gate.py`).
+        self._gated_ms = -math.inf  # When it last did so, and had a leader.
         self._bytes = 0  # The size of open, waiting and outstanding batches.
 
     @property
@@ -154,7 +160,9 @@ class Proposer:
         if not batch.groups:
             batch.created_ms = now_ms
         elif (
-            batch.writes_total + len(group.writes) > self._raft.batch_commands_max
+            group.is_long
+            or batch.is_long
+            or batch.writes_total + len(group.writes) > self._raft.batch_commands_max
             or batch.bytes_total + size > self._raft.batch_bytes_max
         ):
             self._waiting.append(batch)
@@ -181,8 +189,11 @@ class Proposer:
         """Send batches to `leader` if they can leave. Call this once per turn."""
         self.holding = False
         if leader == NOBODY:
-            self._park(now_ms)
+            self._target = (NOBODY, 0)
+            self._slice(now_ms)
             return
+        if self._is_behind_long:
+            self._slice(now_ms)
         if (leader, term) != self._target:
             self._target = (leader, term)
             self._sent = self._applied
@@ -271,7 +282,9 @@ class Proposer:
         self.holding = gathered > 0 and self._gathering.lacks(gathered)
         return batch
 
-    def installed(self, session: Session | None, now_ms: float) -> tuple[list[Answer], list[CommandGroup]]:
+    def installed(
+        self, session: Session | None, now_ms: float, *, all_begun: bool
+    ) -> tuple[list[Answer], list[CommandGroup]]:
         """Continue after a snapshot was installed. It may contain batches of this node.
 
         The snapshot has this node's session. Batches up to its sequence were applied, and their replies are
@@ -281,13 +294,14 @@ class Proposer:
         Args:
             session: This node's session in the snapshot.
             now_ms: Monotonic.
+            all_begun: In each batch that this node has skipped by the snapshot, the first write has run.
 
         Returns:
             Answers, and the groups without writes, which can be read again.
         """
         same = session is not None and session.nonce == self._nonce
         if same and session is not None and session.number == self._session:
-            return self._jump_to(session.sequence, now_ms)
+            return self._jump_to(session.sequence, now_ms, all_begun=all_begun)
         answers = self.refuse_outstanding(Refusal.OUTCOME_UNKNOWN)
         self._outstanding.clear()
         self._session = session.number if same and session is not None else 0
@@ -295,14 +309,16 @@ class Proposer:
         self._gap_at, self._resent_after, self._moved_ms = 0, -1, 0.0
         return answers, []
 
-    def _jump_to(self, sequence: int, now_ms: float) -> tuple[list[Answer], list[CommandGroup]]:
+    def _jump_to(
+        self, sequence: int, now_ms: float, *, all_begun: bool
+    ) -> tuple[list[Answer], list[CommandGroup]]:
         assert sequence >= self._applied, "a snapshot is newer than the state that it replaces"
         answers: list[Answer] = []
         repeatable: list[CommandGroup] = []
         while self._outstanding and self._outstanding[0].sequence <= sequence:
             batch = self._outstanding.popleft()
             self._bytes -= batch.bytes_total
-            lost, again = batch.lose_replies()
+            lost, again = batch.lose_replies(has_begun=all_begun)
             answers += lost
             repeatable += again
         self._applied = self._sent = sequence  # Later batches are sent again.
@@ -335,6 +351,8 @@ class Proposer:
             self._moved_ms = now_ms
             self._gap_at = 0
             self._deliver(self._session, [])
+        if self.gate_is_closed and leader != NOBODY:
+            self._gated_ms = now_ms
         given_up, self._given_up = self._given_up, []
         return [*given_up, *self._give_up_outstanding(now_ms), *self._give_up_waiting(now_ms)]
 
@@ -357,8 +375,11 @@ class Proposer:
             answers += self._refuse(self._waiting.popleft(), reason)
         return answers
 
-    def _park(self, now_ms: float) -> None:
-        self._target = (NOBODY, 0)
+    @property
+    def _is_behind_long(self) -> bool:
+        return self.gate_is_closed or (bool(self._outstanding) and self._outstanding[-1].is_long)
+
+    def _slice(self, now_ms: float) -> None:
         if self._open.groups and now_ms - self._open.created_ms >= PARKED_SLICE_MS:
             self._close_open(now_ms)
 
@@ -394,6 +415,8 @@ class Proposer:
     def _number(self, now_ms: float) -> Iterator[Batch]:
         """Yield the batches that can leave now, with their sequences. A full batch can always leave."""
         while self._waiting or (self._open.groups and len(self._outstanding) < OUTSTANDING_MAX):
+            if self._is_behind_long:
+                return
             if not self._waiting:
                 if self._gathering.holds(len(self._open.groups), now_ms):
                     self.holding = True
@@ -408,7 +431,7 @@ class Proposer:
     def _give_up_outstanding(self, now_ms: float) -> Iterator[Answer]:
         limit = now_ms - self._client.request_timeout_ms
         for batch in self._outstanding:
-            if batch.handed_ms > limit:
+            if max(batch.handed_ms, self._gated_ms) > limit:
                 return
             if batch.groups:
                 yield from self._refuse(batch, Refusal.OUTCOME_UNKNOWN)
@@ -416,12 +439,14 @@ class Proposer:
     def _give_up_waiting(self, now_ms: float) -> Iterator[Answer]:
         """Refuse batches without a sequence after `park_ms`, or `request_timeout_ms` if there is a leader."""
         client = self._client
-        patience = client.park_ms if self._target[0] == NOBODY else client.request_timeout_ms
-        limit = now_ms - patience
+        has_leader = self._target[0] != NOBODY
+        limit = now_ms - (client.request_timeout_ms if has_leader or self.gate_is_closed else client.park_ms)
         if self._open.groups and self._open.created_ms <= limit:
             self._close_open(now_ms)
         while self._waiting and self._waiting[0].created_ms <= limit:
-            yield from self._refuse(self._waiting.popleft(), Refusal.NO_LEADER)
+            batch = self._waiting.popleft()
+            is_gated = has_leader and batch.created_ms <= self._gated_ms
+            yield from self._refuse(batch, Refusal.LONG_WRITE if is_gated else Refusal.NO_LEADER)
 
     def _refuse(self, batch: Batch, reason: Refusal) -> list[Answer]:
         if batch.sequence:

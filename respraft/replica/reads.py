@@ -113,9 +113,9 @@ class Reads:
         left, self._left, self.again = self._left, [], False
         return refuse(left, reason)
 
-    def answer(self, now_ms: float) -> list[Answer]:
-        """Run the reads that can run now, as many as fit into one turn."""
-        due = self._barrier.due(self._applier.index, now_ms)
+    def answer(self, index: Index, now_ms: float) -> list[Answer]:
+        """Run the reads whose barrier is at or before `index`, as many as fit into one turn."""
+        due = self._barrier.due(index, now_ms)
         stale, self._stale = self._stale, []
         return [*self._answer_due(due), *self._answer_stale(stale)]
 

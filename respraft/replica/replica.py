@@ -23,6 +23,7 @@ The replica guarantees:
   Only stale reads may be answered from an older state.
 """
 
+import logging
 from collections.abc import Sequence
 from typing import Final, cast
 
@@ -30,7 +31,15 @@ import msgspec
 
 from respraft.compat import Compat, at_level
 from respraft.config import Config
-from respraft.raft.message import Entry, Index, InstallSnapshot, Message, NodeId, ReadIndexResponse
+from respraft.raft.message import (
+    KIND_NORMAL,
+    Entry,
+    Index,
+    InstallSnapshot,
+    Message,
+    NodeId,
+    ReadIndexResponse,
+)
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Ready
 from respraft.replica.answer import Answer, Refusal
@@ -39,6 +48,7 @@ from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.feature_level import LevelRaiser
 from respraft.replica.forwarding import Forwarding
+from respraft.replica.gate import Gate
 from respraft.replica.leader import Leader
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
@@ -48,7 +58,9 @@ from respraft.replica.message import (
     ForwardRefusal,
     ForwardRequest,
     TransferRequest,
+    WorkerReport,
 )
+from respraft.replica.payload import KIND_LONG
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.reads import Reads
@@ -68,6 +80,8 @@ from respraft.replica.status import (
 
 LOADING_ENTRIES: Final = 5_000
 """After a start, clients get the error LOADING while more committed entries than this are not applied."""
+
+_log: Final = logging.getLogger("respraft.replica")
 
 
 class Replica:
@@ -132,6 +146,9 @@ class Replica:
         )
         self.snapshots = Snapshots(
             config=config.raft, core=core, machine=machine, applier=self._applier, counters=self.counters
+        )
+        self.gate = Gate(
+            core=core, applier=self._applier, client=config.client, send=self._send, counters=self.counters
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
@@ -241,6 +258,8 @@ class Replica:
             self.membership.on_response(message)
         elif isinstance(message, TransferRequest):
             self.leading.transfer.on_request(self._core, message, self._now_ms)
+        elif isinstance(message, WorkerReport):
+            self.gate.on_report(message, self._now_ms)
         else:
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
@@ -264,11 +283,15 @@ class Replica:
         """
         is_wrong = self.snapshots.state_is_wrong and self._installing is None
         self._core.install_snapshot(install, state_is_wrong=is_wrong)
-        return self._core.installing is install
+        if self._core.installing is not install:
+            return False
+        self.gate.abandon()
+        return True
 
     def give_up_state(self) -> None:
         """Serve no clients until a snapshot has replaced the state of this node, which is wrong."""
         self.snapshots.state_is_wrong = True
+        self.gate.abandon()
         self._answers += self._proposer.refuse_waiting(Refusal.LOADING)
         self._answers += self._barrier.refuse_all(Refusal.LOADING)
         self._answers += self._reads.refuse_left(Refusal.LOADING)
@@ -306,6 +329,10 @@ class Replica:
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
         self._messages += self.leading.transfer.ask(self._core, to, client, self._now_ms)
+
+    def kill_long_write(self, client: Client) -> bool:
+        """Ask the leader to drop the long write; see `Gate.kill`."""
+        return self.gate.kill(client, self._now_ms)
 
     def refused(self, peer: NodeId, text: str, *, removed: bool) -> None:
         """Note that a peer refuses this node; see `Membership.link_refused`."""
@@ -353,11 +380,13 @@ class Replica:
         self.leading.refresh()
         self._answers += self.leading.transfer.look(core, self._now_ms)
         self._forwarding.release()
+        self.gate.advance(self._now_ms)
+        is_gated = self._proposer.gate_is_closed = self.gate.is_closed
         if core.transfer is None:
             self._proposer.flush(core.leader, core.term, self._now_ms)
         self._reads.ask(self._now_ms)
         self.membership.flush(self._now_ms)
-        applies = self._machine.takes_more() and not self.snapshots.state_is_wrong
+        applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
         if ready.write is not None:
             self._write_in_flight = ready.write.number
@@ -374,12 +403,16 @@ class Replica:
             self._reads.confirmed(number, index, self._now_ms)
         for number in ready.reads_refused:
             self._reads.confirmed(number, 0, self._now_ms)
+        applied_before = self._applier.index
         if ready.committed:
             self._apply(ready.committed)
+        elif self.gate.is_closed:
+            self._pass_gate()
         if self.membership.applied(self._applier.index, self._applier.configuration):
             self._serve_nobody(Refusal.NO_CLUSTER)  # All batches that could be applied are applied.
         if not self.snapshots.state_is_wrong:
-            self._answers += self._reads.answer(self._now_ms)
+            self._answers += self._reads.answer(self.gate.readable_index, self._now_ms)
+        self._answers += self.gate.take_answers()
         self._answers += self.membership.take_answers()
         answers, self._answers = self._answers, []
         effects, self._effects = self._effects, ()
@@ -389,7 +422,7 @@ class Replica:
         self._ticked = False
         return Outcome(
             answers,
-            len(ready.committed),
+            self._applier.index - applied_before,
             effects,
             effects_missed,
             self._again or self._reads.again or ready.more or bool(self._messages),
@@ -459,6 +492,7 @@ class Replica:
             applied_configuration=self._applier.configuration,
             level=self._applier.level,
             invited=self.membership.invited,
+            long_write=self.gate.status(self._now_ms),
         )
 
     # -- Steps of a turn -----------------------------------------------------------------------------
@@ -491,9 +525,14 @@ class Replica:
         told so. Reads that wait for an index need no special care."""
         self._installing = None
         self._effects_missed = True
+        applier = self._applier
+        applied_before = applier.index
         self.snapshots.switch_state(install)
-        node_id = self.identity.node_id
-        answers, groups = self._proposer.installed(self._applier.sessions.of(node_id), self._now_ms)
+        answers, groups = self._proposer.installed(
+            applier.sessions.of(self.identity.node_id),
+            self._now_ms,
+            all_begun=applier.unexecuted_index <= applied_before,
+        )
         self.counters.replies_lost += len(answers)
         self._answers += answers
         for group in groups:
@@ -501,12 +540,16 @@ class Replica:
         self._loading = self._core.commit_index - self._applier.index > LOADING_ENTRIES
 
     def _apply(self, entries: list[Entry]) -> None:
-        """Apply entries. Remove those from the list that have to wait for another turn."""
+        """Apply entries, up to a long one. The core hands out the others again in a later turn."""
         applier = self._applier
         session = self._proposer.session
-        answers, self._effects = applier.apply(entries, self._now_ms, self.samples)
-        self._answers += answers
-        self._core.applied(applier.index)
+        count = _before_long(entries)
+        if not count and applier.is_next(entries[0]):
+            self.gate.close(entries[0], self._now_ms)
+        else:
+            answers, self._effects = applier.apply(entries[: count or 1], self._now_ms, self.samples)
+            self._answers += answers
+            self._core.applied(applier.index)
         if applier.index < entries[-1].index:
             del entries[applier.index + 1 - entries[0].index :]
             self._core.log.hand_back()
@@ -517,5 +560,32 @@ class Replica:
         if self._loading and self._core.commit_index - applier.index <= LOADING_ENTRIES:
             self._loading = False
 
+    def _pass_gate(self) -> None:
+        """Apply the long entry if its verdict and this node's worker allow it."""
+        opened = self.gate.open(self._now_ms)
+        if opened is not None:
+            entry, answers, self._effects = opened
+            self._answers += answers
+            self._core.log.hand_out_again()
+            self._core.applied(entry.index)
+            self.snapshots.applied([entry])
+            self._again = True
+        elif self.gate.needs_snapshot:
+            _log.error(
+                "the workers of this node cannot execute the long command in log entry %d, which other nodes "
+                "have executed. This node serves no clients until it has copied the data of the leader. Give "
+                "it as much memory as the others",
+                self._applier.index + 1,
+            )
+            self.give_up_state()
+
     def _read_at_entry(self, group: CommandGroup) -> Refusal | None:
         return self._proposer.submit(group, self._now_ms)
+
+
+def _before_long(entries: list[Entry]) -> int:
+    """Return how many entries precede the first long one."""
+    for place, entry in enumerate(entries):
+        if entry.payload and entry.payload[0] == KIND_LONG and entry.kind == KIND_NORMAL:
+            return place
+    return len(entries)

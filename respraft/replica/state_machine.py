@@ -15,11 +15,13 @@ A state machine must ensure:
   not a reply: the exception must propagate and stop the node.
 """
 
+import enum
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
 from respraft.watchdog.activity import Activity
+from respraft.worker.interface import TaskState
 
 META_PREFIX: Final = b"m"
 """First byte of the store keys under which a state machine stores the `meta` values of `commit`."""
@@ -43,6 +45,63 @@ class ContinueLater:
 
     command: Command
     """Takes the place of the read in a later call, and continues it."""
+
+
+class TooLong:
+    """What `apply` returns for a write that is too much work for the event loop. It has changed nothing."""
+
+
+class Verdict(enum.IntEnum):
+    """What becomes of a long write (`gate.py`). All but KEEP drop it. The log has these numbers."""
+
+    KEEP = 1
+    KILLED = 2
+    TIMED_OUT = 3
+    OUT_OF_MEMORY = 4
+    WORKER_DIED = 5
+
+
+@dataclass(frozen=True, slots=True)
+class LongWrite:
+    """The write of a long entry. It can be pickled."""
+
+    index: int
+    time_ms: int
+    command: Command
+    database: int
+    fingerprint: int
+    """The checksum to continue, as `Machine.checksum` does."""
+    meta: Callable[[int], Mapping[bytes, bytes]]
+    """Takes the continued checksum, and returns what to store with the changes, as `Machine.commit` does."""
+
+
+@dataclass(frozen=True, slots=True)
+class Kept:
+    """What a long write has produced."""
+
+    reply: Reply
+    fingerprint: int
+    effects: list[Effect]
+
+
+class LongRun(Protocol):
+    """A long write in a worker. The state does not change before `keep`."""
+
+    @property
+    def state(self) -> TaskState: ...
+
+    @property
+    def timeout_ms(self) -> int:
+        """Return how long the worker of the leader may run."""
+        ...
+
+    def keep(self) -> Kept:
+        """Add the changes and `LongWrite.meta` to the state, atomically. The state of the run is DONE."""
+        ...
+
+    def close(self) -> None:
+        """End the worker. This is the last call."""
+        ...
 
 
 class Machine(Protocol):
@@ -87,10 +146,22 @@ class Machine(Protocol):
 
         Returns:
             The replies to writes and reads, in the order in which they ran. If the batch is too much work at
-            once, the last commands have no replies: they have not run on any node. At least one write runs.
-            The caller puts the others into a later batch.
+            once, the last commands have no replies: they have not run on any node. The caller puts them
+            into a later batch. At least one write runs, unless the last item is `TooLong` in place of a
+            reply: that write needs a long entry.
         """
         ...
+
+    def begin_long(self, write: LongWrite) -> LongRun:
+        """Begin the write of a long entry in a worker. No run is open, and none begins until it has ended.
+
+        Only a state machine that returns `TooLong` needs this method and the next one.
+        """
+        raise TypeError("the log has a long write, but this state machine has no workers")
+
+    def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
+        """Return the reply to a long write that does not count. It may not have begun on this node."""
+        raise TypeError("the log has a long write, but this state machine has no workers")
 
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue the checksum `value` with what the writes of the last `apply` have produced.

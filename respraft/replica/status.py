@@ -16,11 +16,19 @@ from respraft.replica.message import (
     ForwardRefusal,
     ForwardRequest,
     TransferRequest,
+    WorkerReport,
 )
-from respraft.replica.state_machine import Effect
+from respraft.replica.state_machine import Command, Effect
 
 ReplicaMessage = (
-    Message | ForwardRequest | ForwardRefusal | AdminRequest | AdminResponse | TransferRequest | BusMessage
+    Message
+    | ForwardRequest
+    | ForwardRefusal
+    | AdminRequest
+    | AdminResponse
+    | TransferRequest
+    | WorkerReport
+    | BusMessage
 )
 Outgoing = tuple[NodeId, ReplicaMessage]
 
@@ -73,6 +81,8 @@ class ReplicaCounters(msgspec.Struct):
     flushes: int = 0  # Completed flushes of the state.
     snapshots_installed: int = 0
     replies_lost: int = 0  # Groups of this node's clients that a snapshot contained.
+    long_writes_kept: int = 0
+    long_writes_dropped: int = 0
 
 
 class Samples(msgspec.Struct):
@@ -87,6 +97,15 @@ class Samples(msgspec.Struct):
         taken = Samples(self.batch_ms, self.batch_commands, self.barrier_ms)
         self.batch_ms, self.batch_commands, self.barrier_ms = [], [], []
         return taken
+
+
+class LongWriteStatus(msgspec.Struct, frozen=True):
+    """The long entry in front of which a replica waits (`gate.py`)."""
+
+    index: Index
+    command: Command
+    database: int
+    age_ms: float
 
 
 class ReplicaStatus(msgspec.Struct, frozen=True):
@@ -112,3 +131,4 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     applied_configuration: Configuration | None
     level: int  # The feature level of the cluster.
     invited: tuple[NodeId, ...]  # Nodes that this leader tries to reach in order to add them.
+    long_write: LongWriteStatus | None = None

@@ -29,6 +29,7 @@ LAYERS: Final = (
     "net",
     "raft",
     "storage",
+    "worker",
     "peer",
     "replica",
     "node",

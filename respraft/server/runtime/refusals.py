@@ -44,6 +44,12 @@ def refusal_error(refusal: Refusal, *, no_cluster: str = NO_CLUSTER) -> ReplyErr
         return errors.no_cluster(no_cluster)
     if refusal is Refusal.READ_UNCONFIRMED:
         return ReplyError("TIMEOUT", "no quorum confirmed the leader in time; the reads were not executed")
+    if refusal is Refusal.LONG_WRITE:
+        return ReplyError(
+            "BUSY",
+            "a long command is running; this command was not executed. Try again, or end a script with "
+            "SCRIPT KILL or FUNCTION KILL",
+        )
     return _ERRORS[refusal]()
 
 

@@ -1,0 +1,281 @@
+"""The gate in front of a long entry: a log entry with one write that is too much work for the event loop.
+
+    log:   ... | long entry | other entries | verdict | ...
+                 ^ every node stops here, and runs the write in a worker, on a copy of its state
+
+The leader appends the *verdict*: KEEP when its own worker is done, or a reason to drop the write. The first
+verdict in the log counts. A new leader that finds none decides by its own worker. No node applies the long
+entry, or a later one, before the verdict is committed. Then a node installs the changes of its own worker, or
+ends the worker. So its state never has a part of the write.
+
+Reads go on. If a read's barrier lies before the verdict, then no node had applied the long entry when the
+read arrived. So the state in front of the gate is a linearizable answer (`readable_index`).
+
+Reads behind the verdict wait for their node's worker. To keep that short, followers report that their workers
+are running, and the leader waits a while for them before it says KEEP.
+"""
+
+import logging
+from collections.abc import Callable
+from typing import Final
+
+from respraft.config import ClientConfig
+from respraft.raft.message import KIND_NORMAL, NOBODY, Entry, Index, NodeId, Term
+from respraft.raft.node import RaftNode
+from respraft.replica.answer import Answer, Refusal
+from respraft.replica.applier import Applier
+from respraft.replica.command_group import Client
+from respraft.replica.message import WorkerReport
+from respraft.replica.payload import KIND_VERDICT, UnknownPayload, read_header, verdict_payload
+from respraft.replica.state_machine import Effect, LongRun, LongWrite, Verdict
+from respraft.replica.status import LongWriteStatus, ReplicaCounters, ReplicaMessage
+from respraft.worker.interface import TaskState
+
+REPORT_MS: Final = 100.0
+"""How often a follower reports to the leader until there is a verdict."""
+
+REPORT_VALID_MS: Final = 5 * REPORT_MS
+"""The leader does not wait for a follower whose last report is older."""
+
+FOLLOWERS_MS_MIN: Final = 1000.0
+"""The leader waits for the workers of followers as long as its own worker has taken, and at least this."""
+
+ATTEMPTS_MAX: Final = 3
+"""Workers that a node starts for one entry. If all fail and the write is kept, the node needs a snapshot."""
+
+_SCAN_BYTES: Final = 1 << 20
+
+_FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
+
+_log: Final = logging.getLogger("respraft.replica")
+
+
+class _Wait:
+    """What a node knows about the long entry in front of which it waits."""
+
+    def __init__(self, entry: Entry, write: LongWrite, now_ms: float) -> None:
+        self.entry = entry
+        self.write = write
+        self.since_ms = now_ms
+        self.scanned: Index = entry.index  # No committed entry up to here is its verdict.
+        self.verdict: Verdict | None = None
+        self.run: LongRun | None = None
+        self.attempts = 0
+        self.running_ms: float | None = None  # When the present worker began.
+        self.done_ms: float | None = None
+        self.killers: list[tuple[Client, float]] = []  # Clients of this node that wait for the verdict.
+        self.is_killed = False  # A client of any node has asked for it.
+        self.reported: tuple[float, WorkerReport] | None = None
+        self.running_peers: dict[NodeId, float] = {}  # With the time of the last report.
+        self.decided_term: Term = 0  # In this term, this node has appended a verdict.
+
+
+class Gate:
+    def __init__(
+        self,
+        *,
+        core: RaftNode,
+        applier: Applier,
+        client: ClientConfig,
+        send: Callable[[NodeId, ReplicaMessage], None],
+        counters: ReplicaCounters,
+    ) -> None:
+        """Begin open.
+
+        Args:
+            core: Has the log, and appends verdicts if this node leads.
+            applier: Starts workers, and applies the long entry.
+            client: How long a client waits for the outcome of `kill`.
+            send: Sends a message to another node.
+            counters: Increased here.
+        """
+        self._core = core
+        self._applier = applier
+        self._client = client
+        self._send = send
+        self._counters = counters
+        self._wait: _Wait | None = None
+        self._answers: list[Answer] = []
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the next entry is a long one, which has no verdict or no result yet."""
+        return self._wait is not None
+
+    @property
+    def readable_index(self) -> Index:
+        """The state may answer reads whose barrier is at or before this index."""
+        return self._applier.index if self._wait is None else self._wait.scanned
+
+    @property
+    def needs_snapshot(self) -> bool:
+        """Whether the write is kept, but the workers of this node cannot execute it."""
+        wait = self._wait
+        if wait is None or wait.run is None or wait.verdict is not Verdict.KEEP:
+            return False
+        return wait.run.state in _FAILURES and wait.attempts >= ATTEMPTS_MAX
+
+    def status(self, now_ms: float) -> LongWriteStatus | None:
+        """Return the long write in front of which this node waits."""
+        wait = self._wait
+        if wait is None:
+            return None
+        write = wait.write
+        return LongWriteStatus(write.index, write.command, write.database, now_ms - wait.since_ms)
+
+    def close(self, entry: Entry, now_ms: float) -> None:
+        """Wait in front of a long entry. It is committed, and all earlier entries are applied."""
+        assert self._wait is None, "no entry is handed out while the gate is closed"
+        self._wait = _Wait(entry, self._applier.long_write(entry), now_ms)
+
+    def abandon(self) -> None:
+        """End the worker and open the gate, because the state is replaced or the node stops."""
+        wait, self._wait = self._wait, None
+        if wait is not None:
+            if wait.run is not None:
+                wait.run.close()
+            self._answers += [Answer(client, 1, (), Refusal.OUTCOME_UNKNOWN) for client, _ in wait.killers]
+
+    def kill(self, client: Client, now_ms: float) -> bool:
+        """Ask the leader to drop the long write. Return False if there is none, or it has its verdict.
+
+        Otherwise `client` gets the verdict as its reply, or `Refusal.OUTCOME_UNKNOWN`.
+        """
+        wait = self._wait
+        if wait is None or wait.verdict is not None:
+            return False
+        wait.killers.append((client, now_ms + self._client.request_timeout_ms))
+        wait.is_killed = True
+        return True
+
+    def on_report(self, report: WorkerReport, now_ms: float) -> None:
+        """Note the state of a follower's worker. A report about another entry is early or late."""
+        wait = self._wait
+        if wait is not None and wait.entry.index == report.index:
+            wait.is_killed |= report.kill
+            if report.running:
+                wait.running_peers[report.sender] = now_ms
+            else:
+                wait.running_peers.pop(report.sender, None)
+
+    def take_answers(self) -> list[Answer]:
+        """Return the answers to `kill` since the last call."""
+        answers, self._answers = self._answers, []
+        return answers
+
+    def advance(self, now_ms: float) -> None:
+        """Look for the verdict, keep a worker running, and decide or report. Call this once per turn."""
+        wait = self._wait
+        if wait is None:
+            return
+        self._scan(wait)
+        if wait.killers:
+            self._answer_killers(wait, now_ms)
+        if wait.verdict is not None and wait.verdict is not Verdict.KEEP:
+            return  # So a node that replays the entry does not begin the write.
+        run = self._worker(wait, now_ms)
+        if wait.verdict is None and self._core.takes_proposals:
+            self._decide(wait, run, now_ms)
+        elif wait.verdict is None and self._core.leader not in (NOBODY, self._core.node_id):
+            self._report(wait, run, now_ms)
+
+    def open(self, now_ms: float) -> tuple[Entry, list[Answer], list[Effect]] | None:
+        """Apply the long entry if that is possible now. Return it, with its answers and effects."""
+        wait = self._wait
+        if wait is None or wait.verdict is None or not self._core.may_apply:
+            return None
+        run = wait.run
+        if wait.verdict is Verdict.KEEP:
+            if run is None or run.state is not TaskState.DONE:
+                return None
+            answers, effects = self._applier.keep_long(wait.entry, run, now_ms)
+            self._counters.long_writes_kept += 1
+        else:
+            answers, effects = self._applier.drop_long(wait.entry, wait.write, wait.verdict, now_ms), []
+            self._counters.long_writes_dropped += 1
+        self.abandon()
+        return wait.entry, answers, effects
+
+    def _scan(self, wait: _Wait) -> None:
+        """Look for the verdict in the entries that were committed since the last call."""
+        log = self._core.log
+        end = min(log.commit_index, log.stable_index)
+        while wait.verdict is None and wait.scanned < end:
+            for entry in log.entries(wait.scanned + 1, end + 1, _SCAN_BYTES):
+                wait.verdict = _verdict_in(entry, wait.entry.index)
+                if wait.verdict is not None:
+                    break
+                wait.scanned = entry.index
+
+    def _answer_killers(self, wait: _Wait, now_ms: float) -> None:
+        if wait.verdict is not None:
+            self._answers += [Answer(client, 1, (wait.verdict,)) for client, _ in wait.killers]
+            wait.killers = []
+        while wait.killers and wait.killers[0][1] <= now_ms:
+            self._answers.append(Answer(wait.killers.pop(0)[0], 1, (), Refusal.OUTCOME_UNKNOWN))
+
+    def _worker(self, wait: _Wait, now_ms: float) -> LongRun:
+        """Return this node's worker. Start one if there is none, or if another attempt makes sense."""
+        run = wait.run
+        if run is None or self._tries_again(wait, run):
+            if run is not None:
+                _log.warning("the worker for log entry %d has failed. Another one starts", wait.entry.index)
+                run.close()
+            run = wait.run = self._applier.machine.begin_long(wait.write)
+            wait.attempts += 1
+            wait.running_ms = None
+        state = run.state
+        if wait.running_ms is None and state is not TaskState.PREPARING:
+            wait.running_ms = now_ms
+        if wait.done_ms is None and state is TaskState.DONE:
+            wait.done_ms = now_ms
+        return run
+
+    def _tries_again(self, wait: _Wait, run: LongRun) -> bool:
+        state = run.state
+        if state not in _FAILURES or wait.attempts >= ATTEMPTS_MAX:
+            return False
+        if wait.verdict is Verdict.KEEP:
+            return True
+        return state is TaskState.DIED and self._core.leader != self._core.node_id
+
+    def _decide(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
+        """Append a verdict if one is due, once in a term."""
+        core = self._core
+        verdict = _due_verdict(wait, run, now_ms)
+        if verdict is not None and wait.decided_term != core.term:
+            wait.decided_term = core.term
+            index = core.propose(verdict_payload(wait.entry.index, verdict))
+            for peer in core.peers:
+                core.expect_commit(peer, index)
+
+    def _report(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
+        core = self._core
+        running = run.state in (TaskState.PREPARING, TaskState.RUNNING)
+        report = WorkerReport(core.node_id, core.term, wait.entry.index, running, wait.is_killed)
+        if wait.reported is None or wait.reported[1] != report or now_ms - wait.reported[0] >= REPORT_MS:
+            wait.reported = now_ms, report
+            self._send(core.leader, report)
+
+
+def _due_verdict(wait: _Wait, run: LongRun, now_ms: float) -> Verdict | None:
+    if wait.is_killed:
+        return Verdict.KILLED
+    if wait.running_ms is None:  # The time for copying the state does not count.
+        return None
+    if wait.done_ms is not None:
+        waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, wait.done_ms - wait.running_ms)
+        has_reports = any(now_ms - at_ms < REPORT_VALID_MS for at_ms in wait.running_peers.values())
+        return Verdict.KEEP if waited_enough or not has_reports else None
+    return _FAILURES.get(run.state, Verdict.TIMED_OUT if now_ms - wait.running_ms >= run.timeout_ms else None)
+
+
+def _verdict_in(entry: Entry, index: Index) -> Verdict | None:
+    """Return what an entry says about the long entry `index`."""
+    if entry.kind != KIND_NORMAL or not entry.payload or entry.payload[0] != KIND_VERDICT:
+        return None
+    _, about, code = read_header(entry.payload)
+    try:
+        return Verdict(code) if about == index else None
+    except ValueError as error:
+        raise UnknownPayload(f"verdict {code} is not known to this version of respraft") from error

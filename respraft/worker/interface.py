@@ -1,0 +1,73 @@
+"""How a node gives a job to a worker. A job is a function of a state store: workers know no commands."""
+
+import enum
+from collections.abc import Callable
+from typing import Protocol, TypeVar
+
+from respraft.storage.state_batches import Step
+from respraft.storage.state_interface import StateStore
+
+Result = TypeVar("Result")
+Result_co = TypeVar("Result_co", covariant=True)
+
+
+class TaskState(enum.Enum):
+    PREPARING = enum.auto()
+    """The copy of the state is being made."""
+    RUNNING = enum.auto()
+    DONE = enum.auto()
+    OUT_OF_MEMORY = enum.auto()
+    DIED = enum.auto()
+    """The worker was killed or could not start, or the job has raised an exception."""
+
+
+class Task(Protocol[Result_co]):
+    """One job in one worker. No method waits for the worker."""
+
+    @property
+    def state(self) -> TaskState:
+        """Return how far the job is. The last three states are final."""
+        ...
+
+    def result(self) -> Result_co:
+        """Return what the job has returned. The state is DONE."""
+        ...
+
+    def install(self) -> None:
+        """Make the job's changes in the node's store, atomically and durably. The state is DONE.
+
+        Raises:
+            StorageFailed: The node must stop.
+        """
+        ...
+
+    def close(self) -> None:
+        """End the worker if it still runs, and delete its files. Call this once for each task."""
+        ...
+
+
+class Workers(Protocol):
+    """Starts tasks. Jobs and their results can be pickled.
+
+    A job gets a copy of `store` with all changes that were begun before the call, and no later ones.
+    """
+
+    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+        """Start a job that ends with one `write_down`, which `Task.install` repeats. It waits for no read.
+
+        One such task exists at a time. No row of `store` changes until it is installed or closed.
+        """
+        ...
+
+    def start_read(
+        self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
+    ) -> Task[Result]:
+        """Start a job whose changes are dropped. It may wait for other tasks.
+
+        Args:
+            store: The node's.
+            job: Runs on the copy.
+            buffered: Returns the changes that `store` does not have yet, which the copy gets first. It is
+                called once, on any thread.
+        """
+        ...
