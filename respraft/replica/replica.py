@@ -554,7 +554,8 @@ class Replica:
             del entries[applier.index + 1 - entries[0].index :]
             self._core.log.hand_back()
             self._again = True
-        self.snapshots.applied(entries)
+        if entries:
+            self.snapshots.applied(entries)
         if self._proposer.session != session or self._proposer.can_go:
             self._again = True  # Waiting batches can leave now.
         if self._loading and self._core.commit_index - applier.index <= LOADING_ENTRIES:
