@@ -15,7 +15,7 @@ from respraft.engine.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
 from respraft.engine.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.settings import DEFAULTS
+from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
@@ -42,6 +42,7 @@ REPLICATED: Final = {
     "hll-sparse-max-bytes": _SIZE,
     "list-compress-depth": Limits(0, INT32_MAX),
     "list-max-listpack-size": Limits(-INT32_MAX - 1, INT32_MAX),
+    LONG_TIMEOUT: Limits(0, INT32_MAX),
     "set-max-intset-entries": _COUNT,
     "stream-node-max-bytes": _SIZE,
     "stream-node-max-entries": _COUNT,
@@ -76,7 +77,7 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
     """
     for arg, value in zip(args[2::2], args[3::2], strict=True):
         name = quoted(arg)
-        if name not in DEFAULTS:
+        if name not in DEFAULTS or (name == LONG_TIMEOUT and not ctx.compat.long_commands):
             raise refused(name, "there is no such replicated setting")
         ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")

@@ -6,6 +6,9 @@ allowed if one selector allows it with all of its keys and channels.
 A user is stored as text: the rules in their normal form, as ACL LIST shows them. Later releases may have more
 commands. They are then a part of the categories, and of `+@all`.
 
+`-@long` forbids long commands. It is no category of commands, because only its work makes a command long. It
+holds for the whole user, until `+@long`, `+@all` or `reset`. No other rule forbids long commands.
+
 `stored_form` refuses rules that would not be read back as they are. Old data may have such rules.
 `load_user` keeps the passwords of such a user, and those of its permissions that are certain.
 """
@@ -62,6 +65,7 @@ CHANNEL: Final = "channel"
 _READS: Final = 1
 _WRITES: Final = 2
 _ALL: Final = "@all"
+_LONG: Final = "@long"
 _HASH: Final = re.compile("[0-9a-f]{64}")
 _SPACES: Final = re.compile(rb"[\s\0]")
 
@@ -124,6 +128,7 @@ class Selector:
         self._compat = compat
         self.all_keys = False
         self.all_channels = False
+        self.denies_long = False
         self._patterns: list[_Pattern] = []
         self._channels: dict[bytes, PatternMatcher] = {}
         self._commands = [f"-{_ALL}"]  # In the order in which they apply.
@@ -214,9 +219,8 @@ class Selector:
         return [b"&*"] if self.all_channels else [b"&" + each for each in self._channels]
 
     def _command_rules(self) -> list[bytes]:
-        return [
-            rule.encode("latin-1" if self._compat.acl_normal_form else "utf-8") for rule in self._commands
-        ]
+        rules = [*self._commands, f"-{_LONG}"] if self.denies_long else self._commands
+        return [rule.encode("latin-1" if self._compat.acl_normal_form else "utf-8") for rule in rules]
 
     def _add_pattern(self, rule: bytes) -> None:
         if self.all_keys:
@@ -251,8 +255,12 @@ class Selector:
         name = rule[1:]
         if not name:
             raise ValueError(_WRONG_FORM)
+        if name == _LONG and self._compat.long_commands:
+            self.denies_long = rule[0] == "-"
+            return
         if name == _ALL:
             self._commands = [rule]
+            self.denies_long = self.denies_long and rule[0] == "-"
             return
         self._commands = [
             each for each in self._commands if each[1:] != name and not each[1:].startswith(f"{name}|")
@@ -326,10 +334,14 @@ class User:
     @property
     def may_do_all(self) -> bool:
         """Whether nothing is forbidden."""
-        return not self.unreadable and any(
-            selector.all_commands and selector.all_keys and selector.all_channels
-            for selector in self.selectors
-        )
+        if self.unreadable or self.denies_long:
+            return False
+        return any(each.all_commands and each.all_keys and each.all_channels for each in self.selectors)
+
+    @property
+    def denies_long(self) -> bool:
+        """Whether a command that reaches a limit for work is refused, and does not run in a worker."""
+        return self.selectors[0].denies_long
 
     @property
     def stops_older_nodes(self) -> bool:
@@ -560,6 +572,8 @@ def _change(user: User, rule: bytes) -> None:
         selector = user.new_selector()
         for part in rule[1:-1].split():
             selector.change(part)
+        if selector.denies_long:
+            raise ValueError(f"-{_LONG} holds for the whole user, so it cannot be in a selector")
         user.selectors.append(selector)
     elif token == b"clearselectors":
         del user.selectors[1:]
@@ -588,6 +602,10 @@ def _check_names(rule: bytes, compat: Compat) -> None:
         return
     known = all_categories()
     name = rule[1:].decode("latin-1").lower()
+    if name == _LONG:
+        if not compat.long_commands:
+            raise ValueError(f"{_LONG} needs feature level 3")
+        return
     if name == _ALL or name in known or (name[:1] == "@" and name[1:] in CATEGORIES):
         return
     if any(each.startswith(f"{name}|") for each in known):  # RAFT and SENTINEL

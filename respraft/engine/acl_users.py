@@ -108,9 +108,10 @@ def attributed(user: User, definition: Definition, args: Args) -> Args:
     """Return a command of a user as it goes into a batch, or to the state machine.
 
     Reads need no name: they run on the client's own node, which checks them. But a script may run any
-    command.
+    command, and any read may turn out to be long.
     """
-    return args if user.name == DEFAULT or not needs_check(definition) else [AS, user.name, *args]
+    is_checked = needs_check(definition) or (user.denies_long and definition.kind is Kind.READ)
+    return [AS, user.name, *args] if is_checked and user.name != DEFAULT else args
 
 
 def all_attributed(user: User, commands: list[Args]) -> list[Args]:

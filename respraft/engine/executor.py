@@ -194,6 +194,9 @@ class Executor:
                 budget.spend_more_bytes(sum([len(arg) for arg in args]))
 
     def _allows_long_commands(self) -> bool:
+        user = self.resolver.user
+        if user is not None and user.denies_long:
+            return False
         return self.context.compat.long_commands and self._keyspace.settings.long_command_timeout > 0
 
     def _end(self, definition: Definition, args: Args, caller: Caller, reply: Reply) -> None:
@@ -401,6 +404,9 @@ class Executor:
     def _run_transaction(self, context: Context, args: Args) -> Reply:
         """Return the replies of the commands between MULTI and EXEC, or nil if a watched key has changed."""
         commands, databases, watched = decode_transaction(args)
+        if self.budget.may_be_long and commands:  # Only its commands name the user of a transaction.
+            self.resolver.user = self.resolver.sender_of(commands[0])
+            self.budget.may_be_long = self._allows_long_commands()
         for database, key, revision in watched:
             context.use(database)
             if not has_revision(context, key, revision):

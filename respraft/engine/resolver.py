@@ -53,11 +53,15 @@ class Resolver:
             return Calls(commands, databases, definitions, [])
         # The rules may have changed since the client's node checked the reads of a transaction.
         checks_all = in_transaction and self.users.compat.acl_checks_reads_in_multi
+        checks_reads = default is not None and default.denies_long
         rows = list(commands)
         users: list[User | None] = []
         for position, definition in enumerate(definitions):
             if definition is not _ATTRIBUTED:
-                users.append(default if checks_all or needs_check(definition) else None)
+                is_checked = checks_all or needs_check(definition)
+                users.append(
+                    default if is_checked or (checks_reads and definition.kind is Kind.READ) else None
+                )
                 continue
             name, rows[position] = rows[position][1], rows[position][2:]
             user = self.users[name]
@@ -65,6 +69,10 @@ class Resolver:
             definitions[position] = _OF_DELETED_USER if is_deleted else self.definition(rows[position])
             users.append(None if user is None or user.may_do_all else user)
         return Calls(rows, databases, definitions, users)
+
+    def sender_of(self, args: Args) -> User | None:
+        """Return the user of a command in a transaction. None: it has no rules to check."""
+        return self.users[args[1]] if args[0] == AS and len(args) > 2 else self.users.limited_default
 
     def definition(self, args: Args) -> Definition:
         """Return the definition of a command or subcommand. It has no name if the command cannot run."""

@@ -12,13 +12,15 @@ from typing import Final
 
 from respraft.keyspace.rows import Journal, Tally
 
+LONG_TIMEOUT: Final = "long-command-timeout"
+
 DEFAULTS: Final = {
     "hash-max-listpack-entries": 512,
     "hash-max-listpack-value": 64,
     "hll-sparse-max-bytes": 3000,
     "list-compress-depth": 0,
     "list-max-listpack-size": -2,
-    "long-command-timeout": 30_000,
+    LONG_TIMEOUT: 30_000,
     "notify-keyspace-events": 0,
     "set-max-intset-entries": 512,
     "stream-node-max-bytes": 4096,

@@ -125,4 +125,9 @@ def test_a_run_sets_each_copy_of_a_number_and_restores_it() -> None:
 
 def test_clients_change_each_setting_that_decides_an_encoding() -> None:
     left_out = DEFAULTS.keys() - {name.decode() for name in churn.THRESHOLDS}
-    assert left_out == {"list-compress-depth", "notify-keyspace-events", "watch-history-max-revisions"}
+    assert left_out == {
+        "list-compress-depth",
+        "long-command-timeout",
+        "notify-keyspace-events",
+        "watch-history-max-revisions",
+    }

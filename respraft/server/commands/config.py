@@ -10,12 +10,13 @@ from dataclasses import replace
 from typing import Final
 
 from respraft.commands.internal import OLD_NAMES, REPLICATED, parse_setting, refused
-from respraft.compat import at_level
+from respraft.compat import Compat, at_level
 from respraft.config import Config, ConfigError
 from respraft.engine.acl_users import DEFAULT
 from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.glob import compile_glob
+from respraft.keyspace.settings import LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
@@ -73,9 +74,11 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             if (
                 name == NOTIFICATIONS
                 and server.settings()
-                and at_level(server.stats.raft_status().feature_level).replicates_notification_setting
+                and _compat(server).replicates_notification_setting
             ):
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
+        elif name == LONG_TIMEOUT and not _compat(server).long_commands:
+            raise refused(name, "it needs feature level 3. Upgrade all nodes, then retry")
         else:
             known_name = OLD_NAMES.get(name, name)
             shared += [known_name.encode(), b"%d" % parse_setting(name, value, REPLICATED[known_name])]
@@ -117,6 +120,10 @@ def resetstat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
     return help_reply("CONFIG", _HELP)
+
+
+def _compat(server: ServerView) -> Compat:
+    return at_level(server.stats.raft_status().feature_level)
 
 
 def _has_leader(server: ServerView) -> bool:

@@ -56,8 +56,8 @@ DEFAULT_SETTINGS: Final = [
     *[
         word.encode()
         for name, value in DEFAULTS.items()
-        # Redis has no RAFT.WATCH, and letters for keyspace notifications.
-        if name not in ("watch-history-max-revisions", "notify-keyspace-events")
+        # Redis has no long commands and no RAFT.WATCH, and has letters for keyspace notifications.
+        if name not in ("long-command-timeout", "watch-history-max-revisions", "notify-keyspace-events")
         for word in (name, str(value))
     ],
 ]

@@ -9,7 +9,7 @@ from typing import Final
 import pytest
 
 from respraft.commands.internal import REPLICATED
-from respraft.keyspace.settings import DEFAULTS
+from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
 from respraft.resp.replies import encode
@@ -144,7 +144,7 @@ def test_config_get_matches_patterns() -> None:
     )
 
 
-OF_REDIS = [name for name in REPLICATED if name != SETTING]
+OF_REDIS = [name for name in REPLICATED if name not in (SETTING, LONG_TIMEOUT)]
 
 
 @pytest.mark.requires_tool("redis-server")
@@ -201,6 +201,16 @@ def test_a_change_that_the_cluster_refuses_changes_no_setting_of_the_node() -> N
     assert isinstance(asked, Ask)
     assert asked.then([busy()]) == busy()
     assert server.wire(b"CONFIG GET timeout") == encode({b"timeout": b"60"}, 2)
+
+
+def test_the_timeout_of_long_commands_enters_the_log_only_from_level_3() -> None:
+    line = b"CONFIG SET long-command-timeout 500"
+    assert "needs feature level 3" in str(FakeServer(status=replace(STATUS, feature_level=2)).run(line))
+    server = FakeServer(status=replace(STATUS, feature_level=3))
+    server.keyspace.machine.use_level(3)
+    assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"30000"}, 2)
+    assert server.wire(line) == b"+OK\r\n"
+    assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"500"}, 2)
 
 
 def test_without_a_leader_config_get_returns_what_the_node_knows() -> None:
