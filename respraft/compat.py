@@ -61,8 +61,11 @@ class Compat:
         if there are some."""
         self.no_negative_charges: Final = level >= 3
         """Reading a part beyond the end of a string gives no bytes back to the budget."""
-        self.trims_lists_in_place: Final = level >= 3
-        """LTRIM of a few elements changes only the chunks at the ends."""
+        self.trims_unread: Final = level >= 3
+        """LTRIM and XTRIM drop whole chunks and nodes unread. A long stream has spans for that."""
+        self.scans_in_bulk: Final = level >= 3
+        """KEYS and SCAN match a key before they read its record, and RANDOMKEY passes over expired keys
+        without looking at each."""
         self.exact_revisions: Final = level >= 3
         """SWAPDB, APPEND of nothing and an expired hash field change a key's revision at once. Deletions are
         recorded for WATCH (`keyspace/removals.py`)."""

@@ -195,9 +195,11 @@ def ltrim(ctx: Context, args: list[bytes]) -> SimpleString:
     changed = ctx.open(List, args[1])
     if not changed.empty:
         start, stop = slice_of(start, stop, len(changed))
-        kept = stop - start
-        ctx.spend(min(kept, len(changed) - kept))
-        changed.trim(start, stop, in_place=ctx.compat.trims_lists_in_place)
+        if ctx.compat.trims_unread:
+            changed.cut(start, stop, ctx.spend)
+        else:
+            ctx.spend(min(stop - start, len(changed) - (stop - start)))
+            changed.trim(start, stop)
         ctx.save(args[1], changed, LIST_EVENT, "ltrim")
     return OK
 

@@ -32,7 +32,7 @@ def create_stream(ctx: Context, key: bytes, value: StreamValue) -> None:
     """Create a stream with everything that a value has."""
     stream = ctx.open(Stream, key)
     for node in value.nodes:
-        stream.append_run(node.entries)
+        stream.append_run(node.entries, spans=ctx.compat.trims_unread)
     stream.last_id = value.last_id
     stream.max_deleted_id = value.max_deleted_id
     stream.added = value.added

@@ -111,7 +111,7 @@ def xadd(ctx: Context, args: Args) -> bytes | None:
     if stream is None:
         return None
     entry_id = _new_id(ctx, stream.last_id, options.given_id)
-    stream.append(entry_id, fields)
+    stream.append(entry_id, fields, spans=ctx.compat.trims_unread)
     trimmed = _trim(ctx, stream, options.trimming)
     ctx.save(key, stream, STREAM_EVENT, "xadd")
     if trimmed:
@@ -177,7 +177,7 @@ def xsetid(ctx: Context, args: Args) -> SimpleString:
         raise ReplyError(
             "ERR", "The entries_added specified in XSETID is smaller than the target stream length"
         )
-    stream.last_id = last_id
+    stream.set_last_id(last_id)
     if added is not None:
         stream.added = added
     if max_deleted_id != LOWEST_ID:
@@ -222,6 +222,7 @@ def _trim(ctx: Context, stream: Stream, trimming: _Trimming | None) -> int:
         first=trimming.first,
         approximate=trimming.approximate,
         most=_usual_limit(ctx) if trimming.most is None else trimming.most,
+        unread=ctx.compat.trims_unread,
     )
 
 

@@ -33,7 +33,7 @@ from respraft.keyspace.record import (
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
-from respraft.keyspace.rows import Journal, Rows, Tally, end_of
+from respraft.keyspace.rows import RANGE_ROWS_MIN, Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.system_tables import SystemTable
@@ -59,10 +59,6 @@ EVICTED_AT_ONCE: Final = 1024
 
 ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once. The event loop waits for the GIL meanwhile."""
-
-DELETED_ONE_BY_ONE_MAX: Final = 1000
-"""A deleted collection with more rows than this is deleted as one range. RocksDB deletes a range quickly,
-but each one that is not compacted yet makes reads slower."""
 
 META_NUMBER: Final = b"keyspace/number"
 META_DATABASES: Final = b"keyspace/databases"
@@ -394,11 +390,12 @@ def _step(
     for changes in done:
         let_go(changes.rows)
     cleared = cleared + [_range(prefix) for prefix, changes in parts if changes.clears]
+    cleared += [(prefix + low, prefix + high) for prefix, changes in parts for low, high in changes.ranges]
     deleted: list[bytes] = []
     for prefix in dropped:
         low, high = _range(prefix)
-        keys = list(islice(store.keys(low, high), DELETED_ONE_BY_ONE_MAX + 1))
-        if len(keys) > DELETED_ONE_BY_ONE_MAX:
+        keys = list(islice(store.keys(low, high), RANGE_ROWS_MIN + 1))
+        if len(keys) > RANGE_ROWS_MIN:
             large.append((low, high))
         else:
             deleted += keys

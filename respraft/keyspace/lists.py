@@ -10,20 +10,22 @@ many elements each of them has, so that an index is found without reading the el
     record    number of elements (1) | elements
     record    number of elements (8) | their bytes (8) | number of the next chunk (8)
 
-So a push or a pop changes one chunk at an end, whatever has passed through the list before.
+So a push or a pop changes one chunk at an end, whatever has passed through the list before. LTRIM drops
+whole chunks unread. After that, the bytes in the record may be an estimate.
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import ClassVar, Final
 
 from respraft.keyspace import list_chunks
-from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.database import Database
 from respraft.keyspace.list_chunks import LENGTH_BYTES
-from respraft.keyspace.rank_index import Place, RankIndex
+from respraft.keyspace.rank_index import PAGE_PARTS_MAX, Place, RankIndex
 from respraft.keyspace.record import LIST
+from respraft.keyspace.rows import RANGE_ROWS_MIN
 
 CHUNK_ELEMENTS_MAX: Final = 128
 """The most elements of a chunk, and of a list in its record."""
@@ -37,8 +39,15 @@ CHUNK_ELEMENTS_MIN: Final = 32
 PACKED_AGAIN_MAX: Final = 32
 """A list that has shrunk to this many elements moves back into its record, if they are small."""
 
-TRIMMED_IN_PLACE_MAX: Final = 32
-"""Popping up to this many elements is cheaper than copying the large ones that stay."""
+WEIGHED_ELEMENTS_MAX: Final = 2048
+WEIGHED_BYTES_MAX: Final = 512 << 10
+"""`cut` reads the elements that stay, or those that go, if they are within these limits."""
+
+ELEMENTS_PER_WORK: Final = 8
+"""Copying so many elements costs as much as changing one."""
+
+PAGE_WORK: Final = 30
+"""Dropping the chunks of a page of the index as a range costs as much as changing this many elements."""
 
 _EMPTY: Final = b"\0"
 _head: Final = struct.Struct(">QQQ")
@@ -202,23 +211,37 @@ class List:
         self._shrink()
         return count - left
 
-    def trim(self, start: int, stop: int, *, in_place: bool = False) -> None:
+    def trim(self, start: int, stop: int) -> None:
         """Keep only the elements from index `start` on, up to `stop`.
 
-        The work grows with the elements that stay or with those that go, whichever are fewer. With
-        `in_place`, large elements are not copied if few elements go. That gives other rows.
+        The work grows with the elements that stay or with those that go, whichever are fewer.
         """
         stop = min(stop, self._size)
-        in_place &= self._size - (stop - start) <= TRIMMED_IN_PLACE_MAX and self.size > LARGE_ROW_BYTES
         if start >= stop:
             self.clear()
-        elif self.collection and (in_place or stop - start > self._size // 2):
+        elif self.collection and stop - start > self._size // 2:
             self._discard(self._size - stop, front=False)
             self._discard(start, front=True)
         else:
-            kept = list(self.elements(start, stop))
+            self._keep_copy(start, stop)
+
+    def cut(self, start: int, stop: int, spend: Callable[[int], None]) -> None:
+        """Do what `trim` does, with little work however many elements stay or go. That gives other rows.
+
+        `spend` is called with the work of each step before it is done. It may raise.
+        """
+        stop = min(stop, self._size)
+        kept = stop - start
+        most_go = self._size - kept > max(kept, CHUNK_ELEMENTS_MAX)
+        if kept <= 0:
             self.clear()
-            self.fill(kept)
+        elif not self.collection or (most_go and self._weigh(start, stop, spend) >= 0):
+            spend(min(kept, self._size - kept) // ELEMENTS_PER_WORK)
+            self._keep_copy(start, stop)
+        else:
+            self._cut_end(self._size - stop, spend, front=False)
+            self._cut_end(start, spend, front=True)
+            self._shrink()
 
     def clear(self) -> None:
         """Remove all elements, however many they are. The rows go with the key."""
@@ -277,6 +300,75 @@ class List:
         self._size += len(elements)
         self._bytes += sum(map(len, elements))
         self._describe()
+
+    def _keep_copy(self, start: int, stop: int) -> None:
+        kept = list(self.elements(start, stop))
+        self.clear()
+        self.fill(kept)
+
+    def _cut_end(self, count: int, spend: Callable[[int], None], *, front: bool) -> None:
+        """Remove elements at one end of the chunks. The list has more than that."""
+        if not count:
+            return
+        counts, size = self._counts, self._size
+        if count >= counts.count((0, 0) if front else counts.last()):
+            # The first or last element that stays, and the elements of its chunk that go.
+            page, part, rest = counts.find_at(count if front else size - count - 1)
+            rest = rest if front else counts.count((page, part)) - 1 - rest
+            self._drop_chunks(0 if front else size - count + rest, count - rest, spend)
+            count = rest
+        if count:
+            spend(count // ELEMENTS_PER_WORK)
+            self._pop_chunk(count, front=front)
+
+    def _drop_chunks(self, start: int, count: int, spend: Callable[[int], None]) -> None:
+        """Remove the chunks that have exactly the `count` elements from index `start` on."""
+        counts = self._counts
+        dropped_bytes = self._weigh(start, start + count, spend)
+        first, last = counts.find_at(start)[:2], counts.find_at(start + count - 1)[:2]
+        spend(PAGE_WORK * (last[0] - first[0] + 1))
+        self._delete_chunks(sorted(counts.cut(first, last)), spend)
+        if dropped_bytes >= 0:
+            self._bytes -= dropped_bytes
+        else:  # The elements that went may have been far larger than the others.
+            share = self._bytes * (self._size - count) // self._size
+            self._bytes = min(share, counts.pages() * PAGE_PARTS_MAX * CHUNK_BYTES_MAX)
+        self._size -= count
+        self._describe()
+
+    def _delete_chunks(self, names: list[bytes], spend: Callable[[int], None]) -> None:
+        """Delete rows, whose names are in order. Pushes at one end give long runs of consecutive numbers."""
+
+        def missing_before(at: int) -> int:
+            return int.from_bytes(names[at], "big") - at
+
+        single: list[bytes] = []
+        at = 0
+        while at < len(names):
+            missing = missing_before(at)
+            if at + RANGE_ROWS_MIN <= len(names) and missing_before(at + RANGE_ROWS_MIN - 1) == missing:
+                end = bisect_right(range(len(names)), missing, at, key=missing_before)
+                self._rows.drop_range(names[at], names[end - 1] + b"\0")
+            else:
+                end = at + max(1, RANGE_ROWS_MIN // 8)
+                single += names[at:end]
+            at = end
+        spend(len(single) // 2)
+        self._rows.delete_all(single)
+
+    def _weigh(self, start: int, stop: int, spend: Callable[[int], None]) -> int:
+        """Return the bytes of the elements in the chunks of some indexes; -1 if that is too much to read."""
+        if stop - start > WEIGHED_ELEMENTS_MAX:
+            return -1
+        page, part, skipped = self._counts.find_at(start)
+        left, size = stop - start + skipped, 0
+        for _, name, count in self._counts.walk((page, part)):
+            spend(2)
+            size += len(self._chunk(name)) - LENGTH_BYTES * count
+            left -= count
+            if left <= 0 or size > WEIGHED_BYTES_MAX:
+                break
+        return size if size <= WEIGHED_BYTES_MAX else -1
 
     def _discard(self, count: int, *, front: bool) -> None:
         """Do what `pop` does, and keep no element. The list has that many."""
@@ -385,10 +477,20 @@ class List:
         if not self._size:
             self.clear()
         elif self.collection and self._size <= PACKED_AGAIN_MAX and self._bytes <= CHUNK_BYTES_MAX // 4:
-            self.fill(list(self.elements()))
+            size = self._weigh(0, self._size, _spend_nothing)  # `_bytes` may be an estimate.
+            if 0 <= size <= CHUNK_BYTES_MAX // 4:
+                self.fill(list(self.elements()))
+            else:
+                self._bytes = size if size >= 0 else WEIGHED_BYTES_MAX
+                self._describe()
 
     def _describe(self) -> None:
+        self._bytes = max(self._bytes, 0)  # It may be an estimate.
         self.value = _head.pack(self._size, self._bytes, self._next)
+
+
+def _spend_nothing(_work: int) -> None:
+    """Allow any work."""
 
 
 def _fits(elements: list[bytes]) -> bool:

@@ -224,6 +224,27 @@ class RankIndex:
         firsts[page : page + 1] = [names[start] for start in starts]
         self._put_pages(numbers, sums, firsts)
 
+    def cut(self, first: Place, last: Place) -> list[bytes]:
+        """Remove the parts from one place to another, both included; return their names. Others remain."""
+        numbers, sums, firsts = self._all_pages()
+        removed: list[bytes] = []
+        for page in range(first[0], last[0] + 1):
+            names, counts = self.parts(page)
+            start, stop = first[1] if page == first[0] else 0, last[1] + 1 if page == last[0] else len(names)
+            removed += names[start:stop]
+            del names[start:stop], counts[start:stop]
+            if names:
+                self._put_page(numbers[page], names, bytes(counts))
+                sums[page], firsts[page] = sum(counts), names[0]
+            else:
+                self._delete_page(numbers[page].to_bytes(4, "big"))
+                numbers[page] = -1
+        kept = [page for page, number in enumerate(numbers) if number >= 0]
+        self._put_pages(
+            [numbers[page] for page in kept], [sums[page] for page in kept], [firsts[page] for page in kept]
+        )
+        return removed
+
     # Pages.
 
     def _split(self, page: int, half: int, names: list[bytes], counts: bytes) -> None:
@@ -250,11 +271,13 @@ class RankIndex:
 
     def _remove_page(self, page: int) -> None:
         numbers, sums, firsts = self._all_pages()
-        number = self._number(page)
-        self._rows.delete(self._prefix + b"n" + number)
-        self._rows.delete(self._prefix + b"c" + number)
+        self._delete_page(self._number(page))
         del numbers[page], sums[page], firsts[page]
         self._put_pages(numbers, sums, firsts)
+
+    def _delete_page(self, number: bytes) -> None:
+        self._rows.delete(self._prefix + b"n" + number)
+        self._rows.delete(self._prefix + b"c" + number)
 
     def _all_pages(self) -> tuple[list[int], list[int], list[bytes]]:
         """Return number, elements and first name of each page."""

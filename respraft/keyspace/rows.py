@@ -20,12 +20,12 @@ that the store always has the state at the end of a log entry. `hand_over` is th
 
 from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import islice, repeat
+from itertools import chain, islice, repeat
 from typing import Final, Protocol, TypeAlias
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import placed, without_place
-from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, newest
+from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, gaps, newest
 from respraft.storage.state_interface import StateStore
 
 ROW_OVERHEAD_BYTES: Final = 200
@@ -33,6 +33,10 @@ ROW_OVERHEAD_BYTES: Final = 200
 
 MAP_BYTES: Final = 1000
 """Memory of an open map without any row."""
+
+RANGE_ROWS_MIN: Final = 1000
+"""So many rows are worth deleting as one range. RocksDB deletes a range quickly, but each one that is not
+compacted yet makes reads slower."""
 
 Journal: TypeAlias = list["RowChange | Undo"]
 """What a command has changed, in order. `undo` reverts it."""
@@ -58,6 +62,34 @@ class _Superseded:
 
 
 _SUPERSEDED: Final = _Superseded()
+
+
+class _Changes:
+    """Many rows of a map before one change."""
+
+    __slots__ = ("_before", "_created", "_keys", "_rows")
+
+    def __init__(self, rows: "Rows", recent: WriteBuffer, keys: list[bytes]) -> None:
+        self._rows = rows
+        self._keys = keys
+        self._before = {key: recent.rows[key] for key in keys if key in recent.rows} if recent.rows else {}
+        self._created = recent.created.intersection(self._before)
+
+    def undo(self) -> None:
+        for key in self._keys:
+            self._rows.undo_change(key, self._before.get(key, UNKNOWN), created=key in self._created)
+
+
+class _Range:
+    """The last range that a map has deleted."""
+
+    __slots__ = ("_rows",)
+
+    def __init__(self, rows: "Rows") -> None:
+        self._rows = rows
+
+    def undo(self) -> None:
+        self._rows.undo_drop_range()
 
 
 class ReadOnly(Exception):
@@ -246,6 +278,39 @@ class Rows:
             self._change(without_place(key) if self._placed else key, None, new=False)
         return len(keys)
 
+    def drop_range(self, low: bytes, high: bytes) -> None:
+        """Delete all rows with low <= key < high, and read none. See `RANGE_ROWS_MIN`."""
+        assert not self._placed, "a range has plain keys"
+        recent = self._recent
+        keys = list(recent.order().between(low, high))
+        self._begin_changes(keys)
+        for key in keys:
+            del recent.rows[key]
+            recent.discard_key(key)
+        recent.created.difference_update(keys)
+        recent.ranges.append((low, high))
+        self._journal.append(_Range(self))
+        self.forget(len(self._read))
+
+    def undo_drop_range(self) -> None:
+        """Undo the last `drop_range` for the rows that had no recent change."""
+        self._recent.ranges.pop()
+        self.forget(len(self._read))
+
+    def put_new(self, keys: list[bytes], values: list[bytes]) -> None:
+        """Create rows of a collection that are not there, as the caller knows. It leaves `keys` unchanged."""
+        self.budget.write(self.prefix, b"", sum(map(len, keys)) + sum(map(len, values)), new=True)
+        self._begin_changes(keys)
+        self.create_many(keys, values)
+
+    def delete_all(self, keys: list[bytes]) -> None:
+        """Delete rows of a collection that are there, as the caller knows. It leaves `keys` unchanged."""
+        for key in keys:
+            if len(key) > SMALL_ROW_BYTES:
+                self.budget.write(self.prefix, key, len(key), new=False)
+        self._begin_changes(keys)
+        self.delete_many(keys)
+
     def replace_many(self, rows: dict[bytes, bytes]) -> list[bytes | None]:
         """Create or overwrite many rows; return the value that each had before. This cannot be undone."""
         recent, tally = self._recent, self._tally
@@ -314,21 +379,13 @@ class Rows:
 
         The map must not change while this goes on: collect the keys first.
         """
-        over, hidden = self._not_written()
-        stored: Iterator[tuple[bytes, bytes]] = iter(())
-        if not hidden:
-            stored = self._store.iterate(*self._store_range(low, high), reverse=reverse)
-        return _charged_items(self._merged(over, stored, low, high, reverse=reverse), self.budget, held=held)
+        return _charged_items(self._merged(low, high, reverse=reverse, values=True), self.budget, held=held)
 
     def keys(
         self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
     ) -> Iterator[bytes]:
         """Yield the keys that `items` would yield, without reading values."""
-        over, hidden = self._not_written()
-        stored: Iterator[tuple[bytes, bytes]] = iter(())
-        if not hidden:
-            stored = zip(self._store.keys(*self._store_range(low, high), reverse=reverse), repeat(b""))
-        return _charged_keys(self._merged(over, stored, low, high, reverse=reverse), self.budget, held=held)
+        return _charged_keys(self._merged(low, high, reverse=reverse, values=False), self.budget, held=held)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Undo one change."""
@@ -350,7 +407,7 @@ class Rows:
     @property
     def changed(self) -> bool:
         """Whether anything changed since the last hand-over."""
-        return bool(self._recent.rows) or self._recent.clears
+        return bool(self._recent.rows) or self._recent.clears or bool(self._recent.ranges)
 
     @property
     def idle(self) -> bool:
@@ -427,6 +484,14 @@ class Rows:
         if value is not None:
             tally.changed_bytes += len(value)
 
+    def _begin_changes(self, keys: list[bytes]) -> None:
+        """Give the journal what it needs to undo a change of many rows."""
+        if not (self._tally.writable and self._open):
+            raise ReadOnly
+        self._tally.changed[self] = None
+        self._journal.append(_Changes(self, self._recent, keys))
+        self._recent.expect(len(keys))
+
     def _needs_copy(self, key: bytes) -> bool:
         """Tell whether the journal must get the old value of a row, as its next change.
 
@@ -463,13 +528,13 @@ class Rows:
 
     def _find_below(self, key: bytes) -> bytes | None:
         """Look in memory for a row that has no recent change. UNKNOWN: only the store can tell."""
-        if self._recent.hides:
+        if self._recent.hides or (self._recent.ranges and self._recent.covers(key)):
             return None
         for changes in self._below:
             value = changes.rows.get(key, UNKNOWN)
             if value is not UNKNOWN:
                 return value
-            if changes.hides:
+            if changes.hides or (changes.ranges and changes.covers(key)):
                 return None
         return self._read.get(key, UNKNOWN)
 
@@ -482,7 +547,10 @@ class Rows:
         """
         if self._recent.hides:
             return [None] * len(keys)
-        values: list[bytes | None] = list(map(self._read.get, keys, repeat(UNKNOWN)))
+        has_ranges = _has_ranges(self._below) or bool(self._recent.ranges)
+        values: list[bytes | None] = list(
+            map(self._find_below, keys) if has_ranges else map(self._read.get, keys, repeat(UNKNOWN))
+        )
         for changes in self._below:
             missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
             if not missing:
@@ -529,8 +597,14 @@ class Rows:
                 if value is not UNKNOWN:
                     self._tally.read_bytes -= _memory(key, value)
 
-    def _store_range(self, low: bytes, high: bytes | None) -> tuple[bytes, bytes]:
-        return self.prefix + low, end_of(self.prefix) if high is None else self.prefix + high
+    def _stored(
+        self, low: bytes, high: bytes | None, *, reverse: bool, values: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield rows of the store, with the prefix in front of their keys."""
+        low, high = self.prefix + low, end_of(self.prefix) if high is None else self.prefix + high
+        if values:
+            return self._store.iterate(low, high, reverse=reverse)
+        return zip(self._store.keys(low, high, reverse=reverse), repeat(b""))
 
     def _not_written(self) -> tuple[list[WriteBuffer], bool]:
         """Return the unwritten changes, newest first, and whether they hide the store's rows."""
@@ -544,6 +618,22 @@ class Rows:
         return over, False
 
     def _merged(
+        self, low: bytes, high: bytes | None, *, reverse: bool, values: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Merge changed rows with those of the store. Without `values`, those of the store are empty."""
+        over, hidden = self._not_written()
+        stored: Iterator[tuple[bytes, bytes]] = iter(())
+        if not hidden and _has_ranges(over):
+            parts = [
+                self._stored(start, end, reverse=reverse, values=values)
+                for start, end in gaps(over, low, high)
+            ]
+            stored = chain.from_iterable(parts[::-1] if reverse else parts)
+        elif not hidden:
+            stored = self._stored(low, high, reverse=reverse, values=values)
+        return self._merge(over, stored, low, high, reverse=reverse)
+
+    def _merge(
         self,
         over: list[WriteBuffer],
         stored: Iterator[tuple[bytes, bytes]],
@@ -552,7 +642,6 @@ class Rows:
         *,
         reverse: bool,
     ) -> Iterator[tuple[bytes, bytes]]:
-        """Merge changed rows with those of the store, which come in the same order."""
         start = len(self.prefix)
         changed = changed_keys(over, low, high, reverse=reverse)
         key = next(changed, None)
@@ -574,6 +663,10 @@ class Rows:
             else:
                 self.budget.passed += 1
             key = next(changed, None)
+
+
+def _has_ranges(over: list[WriteBuffer]) -> bool:
+    return any(changes.ranges for changes in over)
 
 
 def _charged_items(

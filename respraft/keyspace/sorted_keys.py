@@ -60,12 +60,13 @@ class SortedKeys:
         if place == len(self._pieces):
             return
         at = bisect_left(self._pieces[place], low)
-        for piece in self._pieces[place:]:
-            for key in piece[at:]:
+        while place < len(self._pieces):
+            for key in self._pieces[place][at:]:
                 if high is not None and key >= high:
                     return
                 yield key
             at = 0
+            place += 1
 
     def backwards(self, low: bytes, high: bytes | None) -> Iterator[bytes]:
         """Yield the keys with low <= key < high, largest first; `high` None: from the end.

@@ -8,6 +8,8 @@ short.
     c | group | consumer                         consumer: pending entries, last activity, name
     p | group | id                               pending entry: consumer, time and number of deliveries
     i | group | consumer | id                    index: the pending entries of a consumer
+
+Keys that begin with `s` belong to `stream_spans.py`.
 """
 
 import struct

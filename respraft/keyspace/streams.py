@@ -6,7 +6,8 @@ record, and XADD costs the same for a large one.
 
     record    head | the last node, unless it is full and large
 
-Consumer groups have their rows in the same collection, among its `o` rows (`stream_groups.py`).
+Consumer groups have their rows in the same collection, among its `o` rows (`stream_groups.py`). So have
+the spans of a long stream (`stream_spans.py`).
 """
 
 import struct
@@ -16,8 +17,9 @@ from typing import ClassVar, Final
 from respraft.keyspace import stream_nodes as nodes
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import STREAM
-from respraft.keyspace.rows import Rows
+from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows
 from respraft.keyspace.stream_groups import Group, all_groups, create_group, find_group
+from respraft.keyspace.stream_spans import SPAN_NODES_MIN, Spans, ends_span
 
 LOWEST_ID: Final = bytes(16)
 """The id 0-0. No entry has it."""
@@ -26,6 +28,9 @@ HIGHEST_ID: Final = b"\xff" * 16
 
 NODE_WORK: Final = 10
 """Deleting a node costs as much as changing this many elements."""
+
+SINGLE_NODES_MAX: Final = 2
+"""After so many nodes, trimming looks for all further ones at once."""
 
 RECORD_BYTES_MAX: Final = 8 << 10
 """A full node with more bytes leaves the record, because each command on the key reads the record. With the
@@ -125,22 +130,23 @@ class Stream:
 
     # Entries.
 
-    def append(self, entry_id: bytes, fields: list[bytes]) -> None:
+    def append(self, entry_id: bytes, fields: list[bytes], *, spans: bool = False) -> None:
         """Add an entry.
 
         Args:
             entry_id: Higher than `last_id`.
             fields: The first name, its value, the second name, and so on.
+            spans: Whether to make spans.
         """
         assert entry_id > self.last_id, "ids only rise"
         if self._node and nodes.is_full(self._node, self._database.settings, fields):
-            self._store_node()
+            self._store_node(spans=spans)
         if self._node:
             self._node = nodes.append(self._node, entry_id, fields)
         else:
             self._node = nodes.create(entry_id, fields)
         if not self._fits(self._node):
-            self._store_node()
+            self._store_node(spans=spans)
         self.length += 1
         self.added += 1
         self.last_id = entry_id
@@ -164,12 +170,18 @@ class Stream:
             found = nodes.entries(node, LOWEST_ID, HIGHEST_ID, reverse=False)
             yield nodes.first_id(node), nodes.names_of(node), list(found)
 
-    def append_run(self, entries: list[tuple[bytes, list[bytes]]]) -> None:
+    def append_run(self, entries: list[tuple[bytes, list[bytes]]], *, spans: bool = False) -> None:
         """Add entries in a node of their own, or in several ones if they are too many."""
         if self._node:
-            self._store_node()
+            self._store_node(spans=spans)
         for entry_id, fields in entries:
-            self.append(entry_id, fields)
+            self.append(entry_id, fields, spans=spans)
+
+    def set_last_id(self, last_id: bytes) -> None:
+        """Change the last id. No entry has a higher one."""
+        if last_id < self.last_id and self.collection:
+            self._spans().clear()  # New nodes may get the keys of trimmed ones.
+        self.last_id = last_id
 
     def get(self, entry_id: bytes) -> list[bytes] | None:
         """Return the fields of an entry, or None."""
@@ -192,6 +204,7 @@ class Stream:
         first: bytes = LOWEST_ID,
         approximate: bool = False,
         most: int = 0,
+        unread: bool = False,
     ) -> int:
         """Remove the oldest entries; return how many.
 
@@ -201,8 +214,9 @@ class Stream:
             first: Entries before this id go.
             approximate: Remove whole nodes only.
             most: Stop before more entries than this are removed; 0: no limit.
+            unread: Drop many nodes at once. That gives other charges.
         """
-        removed = 0
+        removed = steps = 0
         while self.nodes and (length is None or self.length > length):
             spend(1)
             node = self._first_node()
@@ -230,6 +244,11 @@ class Stream:
             self.length -= live
             if not goes:
                 break
+            steps += 1
+            if unread and steps == SINGLE_NODES_MAX and self._stored_nodes:
+                surplus = self.length - (length or 0)
+                high = self._row_with(first) if length is None else _behind(HIGHEST_ID)
+                removed += self._drop_nodes(high, min(surplus, most - removed) if most else surplus, spend)
         if removed or not self.length:
             self._find_first()
         return removed
@@ -299,6 +318,9 @@ class Stream:
     def _group_rows(self) -> Rows:
         return self._database.orders(self._own_collection())
 
+    def _spans(self) -> Spans:
+        return Spans(self._group_rows(), self._rows(), self._front)
+
     def _own_collection(self) -> int:
         if not self.collection:
             self.collection = self._database.create()
@@ -339,13 +361,15 @@ class Stream:
         """
         return len(node) <= RECORD_BYTES_MAX or not nodes.is_full(node, self._database.settings, [])
 
-    def _store_node(self) -> None:
+    def _store_node(self, *, spans: bool) -> None:
         """Move the last node into a row."""
         key = nodes.first_id(self._node)
         self._rows().put(key, self._node, new=True)
         if not self._stored_nodes:
             self._front = key
         self._stored_nodes += 1
+        if spans and self._stored_nodes > SPAN_NODES_MIN and ends_span(self._node):
+            self._spans().extend()
         self._node = b""
 
     def _first_node(self) -> bytes:
@@ -369,7 +393,32 @@ class Stream:
         else:
             self._node = b""
 
+    def _drop_nodes(self, high: bytes, live_max: int, spend: Callable[[int], None]) -> int:
+        """Remove the first stored nodes as `Spans.first_nodes` finds them; return their live entries."""
+        spans, rows = self._spans(), self._rows()
+        spend(NODE_WORK)
+        dropped = spans.first_nodes(high, live_max, spend)
+        if not dropped.nodes:
+            return 0
+        spend(2 * NODE_WORK + (0 if dropped.nodes >= RANGE_ROWS_MIN else 2 * dropped.nodes))
+        if dropped.nodes >= RANGE_ROWS_MIN:
+            rows.drop_range(dropped.low, dropped.high)
+        else:
+            rows.delete_range(dropped.low, dropped.high)
+        spans.drop_to(dropped.high)
+        self._stored_nodes -= dropped.nodes
+        self._front = next(rows.keys(dropped.high)) if self._stored_nodes else LOWEST_ID
+        self.length -= dropped.live
+        return dropped.live
+
+    def _discount(self, key: bytes, *, keeps_node: bool) -> None:
+        """Tell the spans that a node loses an entry, or its row."""
+        is_stored = not self._node or key < nodes.first_id(self._node)
+        if self._stored_nodes > SPAN_NODES_MIN and key != self._front and is_stored:
+            self._spans().discount(key, keeps_node=keeps_node)
+
     def _remove_row(self, key: bytes) -> None:
+        self._discount(key, keeps_node=False)
         rows = self._rows()
         rows.delete(key)
         self._stored_nodes -= 1
@@ -384,6 +433,7 @@ class Stream:
         if changed is None:
             return False
         if nodes.live_entries(changed):
+            self._discount(nodes.first_id(node), keeps_node=True)
             self._replace_node(changed)
         elif self._node and nodes.first_id(self._node) == nodes.first_id(node):
             self._node = b""

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from respraft.keyspace.record import all_placed, placed, without_place
-from respraft.keyspace.sorted_keys import SortedKeys
+from respraft.keyspace.sorted_keys import PIECE_KEYS, SortedKeys
 
 UNKNOWN: Final = bytes(bytearray(b"\xffunknown"))
 """What a lookup returns where a layer has no row of that key. Compare by identity (`is`)."""
@@ -24,7 +24,7 @@ class StoreWrite:
 class WriteBuffer:
     """What one write changes in one map."""
 
-    __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "rows", "write")
+    __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "ranges", "rows", "write")
 
     def __init__(self, *, placed: bool, hides: bool = False, clears: bool = False) -> None:
         self.placed = placed
@@ -33,6 +33,8 @@ class WriteBuffer:
         """New values. None: the row is deleted."""
         self.created: set[bytes] = set()
         """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
+        self.ranges: list[tuple[bytes, bytes]] = []
+        """No row below counts with low <= key < high. The store deletes these before it gets `rows`."""
         self.copies: dict[bytes, list[int]] = {}
         """Where the journal may have old values of a row (`Rows._needs_copy`)."""
         self.hides = hides
@@ -52,11 +54,20 @@ class WriteBuffer:
         """Return keys in the form that decides their order, in the store and in iterations."""
         return all_placed(keys) if self.placed else keys
 
+    def covers(self, key: bytes) -> bool:
+        """Tell whether a key lies in one of the deleted ranges."""
+        return any(low <= key < high for low, high in self.ranges)
+
     def add_keys(self, keys: Iterable[bytes]) -> None:
         """Note that `rows` gets new keys."""
         if self._order is not None:
             for key in keys:
                 self._order.add(placed(key) if self.placed else key)
+
+    def expect(self, count: int) -> None:
+        """Note that `rows` gets or loses so many keys. Sorting all keys again may be cheaper then."""
+        if count > max(PIECE_KEYS, len(self.rows) // 4):
+            self._order = None
 
     def discard_key(self, key: bytes) -> None:
         """Note that `rows` loses a key."""
@@ -77,7 +88,21 @@ def newest(key: bytes, over: list[WriteBuffer]) -> bytes | None:
         value = changes.rows.get(key, UNKNOWN)
         if value is not UNKNOWN:
             return value
+        if changes.ranges and changes.covers(key):
+            break
     return None
+
+
+def gaps(over: list[WriteBuffer], low: bytes, high: bytes | None) -> list[tuple[bytes, bytes | None]]:
+    """Return the parts of a range that lie in no deleted range of the changes, in order."""
+    found: list[tuple[bytes, bytes | None]] = []
+    for start, end in sorted([each for changes in over for each in changes.ranges]):
+        if high is not None and high <= start:
+            break
+        if low < start:
+            found.append((low, start))
+        low = max(low, end)
+    return [*found, (low, high)] if high is None or low < high else found
 
 
 def changed_keys(

@@ -11,9 +11,9 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, DELETED_ONE_BY_ONE_MAX
+from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX
 from respraft.keyspace.record import DATABASES, EXPIRY, index_expiry, index_placed
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
@@ -124,7 +124,7 @@ def test_the_space_of_a_large_deleted_collection_becomes_free() -> None:
 
     below = Compacting()
     layered = Layered(below=below)
-    pieces = "x" * 4096 * (DELETED_ONE_BY_ONE_MAX + 1)
+    pieces = "x" * 4096 * (RANGE_ROWS_MIN + 1)
     layered.run(f"SET large {pieces}", "APPEND large x", "SET small x")
     layered.machine.flush()
     layered.run("DEL large small")

@@ -7,7 +7,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import lists, rank_index
+from respraft.keyspace import list_chunks, lists, rank_index
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
 from respraft.storage.state_memory import MemoryStateStore
@@ -29,6 +29,9 @@ class ListMachine(CollectionMachine[List, list[bytes]]):
             (lists, "CHUNK_ELEMENTS_MIN", 2),
             (lists, "CHUNK_BYTES_MAX", 25),
             (lists, "PACKED_AGAIN_MAX", 2),
+            (lists, "RANGE_ROWS_MIN", 2),
+            (lists, "WEIGHED_ELEMENTS_MAX", 3),
+            (lists, "WEIGHED_BYTES_MAX", 40),
             (rank_index, "PAGE_PARTS", 3),
             (rank_index, "PAGE_PARTS_MAX", 4),
             (rank_index, "PAGE_PARTS_MIN", 2),
@@ -71,6 +74,12 @@ class ListMachine(CollectionMachine[List, list[bytes]]):
         self.ours.trim(start, start + length)
         self.model = self.model[start : start + length]
 
+    @rule(start=INDEXES, length=st.integers(0, 30))
+    def cut(self, start: int, length: int) -> None:
+        start %= len(self.model) + 1
+        self.ours.cut(start, start + length, lambda _work: None)
+        self.model = self.model[start : start + length]
+
     @rule(element=ELEMENTS, reverse=st.booleans(), most=st.none() | st.integers(0, 10))
     def find(self, element: bytes, reverse: bool, most: int | None) -> None:
         numbered = list(enumerate(self.model))
@@ -89,6 +98,12 @@ class ListMachine(CollectionMachine[List, list[bytes]]):
     def it_has_the_same_elements(self) -> None:
         assert len(self.ours) == len(self.model)
         assert list(self.ours.elements()) == self.model
+
+    @invariant()
+    def no_row_is_left_behind(self) -> None:
+        if self.ours.collection:
+            chunks = self.keyspace.databases[0].rows(self.ours.collection).items()
+            assert sum(len(list_chunks.unpack(chunk)) for _, chunk in chunks) == len(self.model)
 
 
 TestList = ListMachine.TestCase

@@ -7,7 +7,7 @@ from itertools import chain
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from respraft.keyspace.record import placed
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of, undo
@@ -81,6 +81,26 @@ class RowsMachine(RuleBasedStateMachine):
         for key in due:
             del self.model[key]
 
+    @precondition(lambda self: not self.placed)
+    @rule(low=KEYS, high=KEYS)
+    def drop_range(self, low: bytes, high: bytes) -> None:
+        if low < high:
+            self.rows.drop_range(low, high)
+            self.model = {key: value for key, value in self.model.items() if not low <= key < high}
+
+    @rule(keys=st.lists(KEYS, max_size=3, unique=True))
+    def put_new(self, keys: list[bytes]) -> None:
+        new = [key for key in keys if key not in self.model]
+        self.rows.put_new(new, [b"new"] * len(new))
+        self.model |= dict.fromkeys(new, b"new")
+
+    @rule(step=st.integers(1, 3))
+    def delete_all(self, step: int) -> None:
+        known = list(self.model)[::step]
+        self.rows.delete_all(known)
+        for key in known:
+            del self.model[key]
+
     @rule(keys=st.lists(KEYS, max_size=3))
     def get(self, keys: list[bytes]) -> None:
         expected = [self.model.get(key) for key in keys]
@@ -116,7 +136,10 @@ class RowsMachine(RuleBasedStateMachine):
     def write(self) -> None:
         if self.on_way:
             write, changes = self.on_way.pop(0)
-            self.store.write({PREFIX + self.ordered(key): value for key, value in changes.rows.items()})
+            self.store.write(
+                {PREFIX + self.ordered(key): value for key, value in changes.rows.items()},
+                [(PREFIX + low, PREFIX + high) for low, high in changes.ranges],
+            )
             write.done = True
 
     @rule()
