@@ -12,8 +12,8 @@ from respraft.engine.arguments import parse_database
 from respraft.engine.context import Context
 from respraft.engine.definition import ALL, DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
-from respraft.engine.glob import compile_glob
-from respraft.engine.key_scan import all_keys, random_key, scan_keys
+from respraft.engine.glob import compile_filter, compile_glob
+from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_keys
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import DATABASES, HASH, LIST, SET, SORTED_SET, STREAM, STRING
@@ -41,6 +41,14 @@ SCAN_COUNT: Final = 10
 
 SCAN_COUNT_MAX: Final = 10_000
 """The most keys that one SCAN visits. COUNT is only a hint, as in Redis."""
+
+SCAN_KEYS_PER_COUNT: Final = 100
+SCAN_MATCHES_PER_COUNT: Final = 20
+"""A client's SCAN with MATCH may visit, and return, so many times its COUNT. Each call needs a read
+barrier, which takes as long as visiting a few hundred keys."""
+
+SCAN_CALLS: Final = 50
+"""COUNT is taken as it is while a whole scan needs no more calls than this."""
 
 _CURSOR: Final = re.compile(rb"([+-]?)([0-9]{0,40})")
 
@@ -147,8 +155,9 @@ def flushall(ctx: Context, args: list[bytes]) -> SimpleString:
 @command("KEYS", arity=2, flags=READONLY)
 def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
     """Return the keys that match a pattern."""
-    matches = compile_glob(args[1], ctx.spend)
-    return list(filter(matches, all_keys(ctx)))
+    if not ctx.compat.scans_in_bulk:
+        return list(filter(compile_glob(args[1], ctx.spend), all_keys(ctx)))
+    return matching_keys(ctx, compile_filter(args[1], ctx.spend))[1]
 
 
 @command("SCAN", arity=-2, flags=READONLY, work=4)
@@ -156,9 +165,14 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     """Return the next cursor and some keys."""
     cursor = _parse_cursor(args[1])
     pattern, count, type_name = _parse_scan_options(args)
-    matches = compile_glob(pattern, ctx.spend)
-    following, found = scan_keys(ctx, cursor, min(count, SCAN_COUNT_MAX))
-    found = list(filter(matches, found))
+    count = min(count, SCAN_COUNT_MAX)
+    if ctx.compat.scans_in_bulk:
+        limits = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
+        following, found = matching_keys(ctx, compile_filter(pattern, ctx.spend), cursor, *limits)
+    else:
+        matches = compile_glob(pattern, ctx.spend)
+        following, found = scan_keys(ctx, cursor, count)
+        found = list(filter(matches, found))
     if type_name is not None:
         found = [key for key in found if _has_type(ctx, key, type_name)]
     return [b"%d" % following, found]
@@ -189,6 +203,12 @@ def scan_elements(
     following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
     ctx.spend(len(elements))
     return b"%d" % following, [element for element in elements if matches(name(element))]
+
+
+def _widened(ctx: Context, count: int) -> tuple[int, int]:
+    """Return how many keys a SCAN with MATCH visits, and after how many matches it ends."""
+    wanted = min(ctx.data.count // SCAN_CALLS, count * SCAN_KEYS_PER_COUNT, SCAN_COUNT_MAX)
+    return max(count, wanted), count * SCAN_MATCHES_PER_COUNT
 
 
 def _rename(ctx: Context, source: bytes, target: bytes) -> None:

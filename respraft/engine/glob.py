@@ -68,6 +68,24 @@ def compile_glob(pattern: bytes, spend: Callable[[int], None] | None = None) -> 
     return matches
 
 
+def compile_filter(pattern: bytes, spend: Callable[[int], None]) -> Callable[[list[bytes]], list[bytes]]:
+    """Return a function that returns the keys of a list that match. Its steps are charged, and have no limit.
+
+    Raises:
+        ReplyError: The pattern is too long.
+    """
+    if pattern == b"*":
+        return list
+    spend(len(pattern) // PATTERN_BYTES_PER_ELEMENT)
+    matcher = PatternMatcher(pattern)
+
+    def select(keys: list[bytes]) -> list[bytes]:
+        spend(sum(map(len, keys)) * matcher.steps_per_byte // STEPS_PER_ELEMENT)
+        return matcher.select(keys)
+
+    return select
+
+
 class PatternMatcher:
     """A compiled pattern that is kept."""
 
@@ -91,6 +109,11 @@ class PatternMatcher:
     def matches(self, key: bytes) -> bool:
         """Tell whether a key matches."""
         return self._fullmatch(key) is not None if key else self._of_empty
+
+    def select(self, keys: list[bytes]) -> list[bytes]:
+        """Return the keys that match."""
+        found = filter(self._fullmatch, keys)
+        return list(found if self._of_empty else filter(None, found))
 
 
 def _always(_key: bytes) -> bool:

@@ -1,14 +1,63 @@
 """Walks over the keys of a database, in the order of their places."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice, takewhile
-from typing import Final
+from typing import Final, TypeAlias
 
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.keyspace.record import PLACE_BYTES, PLACES, place_of, place_start
+from respraft.keyspace.budget import LARGE_ROW_BYTES
+from respraft.keyspace.record import (
+    HAS_TTL,
+    PLACE_BYTES,
+    PLACES,
+    index_expiry,
+    index_key,
+    index_placed,
+    place_of,
+    place_start,
+)
 
 RANDOM_KEYS: Final = 16
 """`random_key` draws from so many keys after a random place, because distances between places differ."""
+
+RANDOM_RECORDS: Final = 256
+"""If all of these have expired, it looks at so many records before it prefers keys with a TTL."""
+
+BLOCK_KEYS: Final = 256
+"""`matching_keys` reads at most so many keys before it matches them."""
+
+Select: TypeAlias = Callable[[list[bytes]], list[bytes]]
+"""Returns some keys of a list."""
+
+
+def matching_keys(
+    ctx: Context, select: Select, cursor: int = 0, keys_max: int = PLACES, enough: int = PLACES
+) -> tuple[int, list[bytes]]:
+    """Return the next cursor as `scan_keys` does, and the keys up to it that `select` returns.
+
+    It ends after a look at about `keys_max` keys, or when it has found `enough`.
+    """
+    if not 0 <= cursor < PLACES:
+        return 0, []
+    rows = ctx.data.records.keys(place_start(cursor), held=False)
+    found: list[bytes] = []
+    ahead = next(rows, b"")
+    while ahead and keys_max > 0 and len(found) < enough:
+        size = min(BLOCK_KEYS, keys_max, enough)
+        block: list[bytes] = []
+        last, block_bytes = ahead, 0
+        while ahead and (len(block) < size or ahead[:PLACE_BYTES] == last[:PLACE_BYTES]):
+            block.append(ahead[PLACE_BYTES:])
+            block_bytes += len(ahead)
+            if block_bytes > LARGE_ROW_BYTES:
+                size = 0
+            last, ahead = ahead, next(rows, b"")
+        ctx.spend(len(block))
+        keys_max -= len(block)
+        selected = select(block)
+        ctx.budget.hold(sum(map(len, selected)))
+        found += selected
+    return place_of(ahead), _without_expired(ctx, found)
 
 
 def all_keys(ctx: Context) -> Iterator[bytes]:
@@ -52,7 +101,70 @@ def random_key(ctx: Context) -> bytes | None:
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))
     nearest = [key[PLACE_BYTES:] for key in islice(chain(behind, in_front), RANDOM_KEYS)]
     live = nearest if _all_live(ctx) else [key for key in nearest if ctx.exists(key)]
-    return ctx.random.choice(live) if live else next(all_keys(ctx), None)
+    if live:
+        return ctx.random.choice(live)
+    if not (nearest and ctx.compat.scans_in_bulk):
+        return next(all_keys(ctx), None)
+    # Most keys have expired. Only those that never do have no index, and must be sought among the others.
+    has_lasting = ctx.data.count > ctx.data.expiring
+    key = _lasting_key(ctx, start, RANDOM_RECORDS) if has_lasting else None
+    if key is None:
+        key = _expiring_key(ctx)
+    if key is None and has_lasting:
+        key = _lasting_key(ctx, start, ctx.data.count)
+    if key is None and ctx.log_time_ms < ctx.now_ms:
+        low, high = index_key(ctx.log_time_ms + 1, b""), index_key(ctx.now_ms + 1, b"")
+        if next(ctx.data.expiries.keys(low, high), None) is not None:
+            raise ExpiryAhead
+    return key
+
+
+def _lasting_key(ctx: Context, start: int, records_max: int) -> bytes | None:
+    """Return the first key without a TTL among some records from a place on."""
+    records, looked = ctx.data.records, 0
+    for low, high in ((place_start(start), None), (b"", place_start(start))):
+        for placed_key, record in records.items(low, high, held=False):
+            if not record[0] & HAS_TTL and ctx.is_live(record):
+                return placed_key[PLACE_BYTES:]
+            looked += 1
+            if looked == records_max:
+                return None
+            if looked % 2:
+                ctx.spend(1)
+    return None
+
+
+def _expiring_key(ctx: Context) -> bytes | None:
+    """Return a random key that expires later; None if there is none."""
+    last = next(ctx.data.expiries.keys(index_key(ctx.now_ms + 1, b""), reverse=True, held=False), None)
+    if last is None:
+        return None
+    ctx.spend(RANDOM_KEYS)
+    time_ms = ctx.random.randrange(ctx.now_ms + 1, index_expiry(last) + 1)
+    time_ms = index_expiry(next(ctx.data.expiries.keys(index_key(time_ms, b""), held=False)))
+    middle = index_key(time_ms, place_start(ctx.random.randrange(PLACES)))
+    live: list[bytes] = []
+    for low, high in ((middle, None), (index_key(ctx.now_ms + 1, b""), middle)):
+        for entry in ctx.data.expiries.keys(low, high, held=False):
+            ctx.spend(2)
+            key = index_placed(entry)[PLACE_BYTES:]
+            if ctx.exists(key):  # A hash may have lost all its fields.
+                live.append(key)
+                if len(live) == RANDOM_KEYS:
+                    return ctx.random.choice(live)
+    return ctx.random.choice(live) if live else None
+
+
+def _without_expired(ctx: Context, keys: list[bytes]) -> list[bytes]:
+    """Return the keys that have not expired. It reads the shorter of their records and the due keys."""
+    if not keys or _all_live(ctx):
+        return keys
+    data = ctx.data
+    due = list(islice(data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")), len(keys) + 1))
+    ctx.spend(len(due) // 2)
+    doubtful = {index_placed(entry)[PLACE_BYTES:] for entry in due} if len(due) <= len(keys) else set(keys)
+    ctx.spend(len(doubtful))
+    return [key for key in keys if key not in doubtful or ctx.is_live(data.get(key) or b"")]
 
 
 def _all_live(ctx: Context) -> bool:
