@@ -7,7 +7,6 @@ import re
 from pathlib import Path
 
 import pytest
-import redis
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.version import VERSION
@@ -39,7 +38,7 @@ def replace_code(cluster: Cluster, code: Path, clients: list[Incrementer], *, ke
 
 
 def run_much(cluster: Cluster, key: str) -> None:
-    """Run a transaction that only release 0.1.0 allows, on each node."""
+    """Run a transaction that feature level 2 refuses, on each node."""
     for node_id in cluster.nodes:
         with cluster.client(node_id) as client, client.pipeline() as transaction:
             transaction.set(f"{key}:{node_id}", "done")
@@ -70,8 +69,7 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     replace_code(cluster, old, clients, kept=kept)
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
-    with pytest.raises(redis.ResponseError, match="too much work"):
-        run_much(cluster, "upgraded")
+    run_much(cluster, "upgraded")
     for client in clients:
         client.stop()
     with cluster.client(1) as client:

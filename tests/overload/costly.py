@@ -28,6 +28,7 @@ from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 CALLS: Final = Path(__file__).with_name("costly.txt")
 
@@ -80,6 +81,7 @@ class Machine:
         self.machine = KeyspaceMachine(self._store, lookup=lookup, rng=random.Random(0))
         self.machine.use_level(FEATURE_LEVEL)
         self._index = 0
+        self.run(REFUSE_LONG_COMMANDS)
         for size, count in SIZES.items():
             for words in _keys(size.encode(), count):
                 self.run(words)

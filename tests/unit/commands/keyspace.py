@@ -13,6 +13,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import apply_entry
 
 NOON_MS = 1_700_000_000_000
 """When the clock of a keyspace starts unless a test says otherwise."""
@@ -64,8 +65,8 @@ class Keyspace:
     def apply_all(self, commands: list[list[bytes]], database: int = 0) -> list[Reply]:
         """Run the commands of one log entry."""
         self._index += 1
-        replies = self.machine.apply(self._index, self.now_ms, commands, [database] * len(commands), [])
-        self.effects += self.machine.commit({})
+        replies, effects = apply_entry(self.machine, self._index, self.now_ms, commands, database)
+        self.effects += effects
         return replies
 
     def __call__(self, line: str, database: int = 0) -> Reply:

@@ -24,6 +24,7 @@ from respraft.replica.state_machine import ContinueLater
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state import RocksStateStore
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 pytestmark = pytest.mark.interpreted("these tests lower the limits, which mypyc compiles in as constants")
 
@@ -252,6 +253,7 @@ class Node:
         self.machine.use_level(3)
         self.machine.want_effects(~KEY_READS)
         self.index = 10_000
+        self.apply([REFUSE_LONG_COMMANDS])
 
     def apply(self, commands, reads=()):
         self.index += 1

@@ -14,6 +14,7 @@ from respraft.replica.columns import UNIFORM_MIN
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 NOON = 1_700_000_000_000
 AS_ALICE = [b"AS", b"alice"]
@@ -47,7 +48,7 @@ def machine():
     )
     machine.use_level(FEATURE_LEVEL)
     rules = [b"ACL", b"SETUSER", b"alice", User(b"").text(), b"on", b"~a*", b"+@all"]
-    assert machine.apply(1, NOON, [rules], [], []) == [OK]
+    assert machine.apply(1, NOON, [rules, REFUSE_LONG_COMMANDS], [], []) == [OK, OK]
     return machine
 
 

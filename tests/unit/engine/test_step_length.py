@@ -7,6 +7,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.replies import OK
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 NOON = 1_700_000_000_000
 ENDLESS = b"while true do end"
@@ -18,7 +19,7 @@ FUNCTION = b"redis.register_function('f%d', function() return 1 end)\n"
 def machine_at(level, *commands):
     machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
     machine.use_level(level)
-    machine.apply(1, NOON, list(commands), [], [])
+    machine.apply(1, NOON, [REFUSE_LONG_COMMANDS, *commands], [], [])
     machine.commit({})
     return machine
 

@@ -19,6 +19,7 @@ from respraft.resp.replies import RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from tests.simulation.all_types import DATABASES, WORDS, draw_command
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.support.small_limits import rows_soon
 from tests.unit.storage.by_hand import ByHand
 
@@ -101,6 +102,8 @@ class Twin:
             sizes = {name: rng.choice([0, 5000, 100_000]) for name in ("read_bytes_max", "changed_bytes_max")}
         self.machine = KeyspaceMachine(self.store, lookup=lookup, rng=random.Random(0), **sizes)
         self.machine.use_level(3)
+        self.machine.apply(0, NOON, [REFUSE_LONG_COMMANDS], [], [])
+        self.machine.commit({})
 
     def apply(self, index, time_ms, commands, database):
         """Return the replies of the writes, and what the entry has been charged."""

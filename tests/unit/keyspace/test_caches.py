@@ -11,6 +11,7 @@ from respraft.keyspace.record import ELEMENTS, ORDERS, VALUES
 from respraft.keyspace.rows import end_of
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 NOON = 1_700_000_000_000
 LARGE = "x" * 5000
@@ -29,6 +30,7 @@ class Node:
         self.machine = KeyspaceMachine(self.store, lookup=lookup, **sizes)
         self.machine.use_level(3)
         self.index = 0
+        self.apply([REFUSE_LONG_COMMANDS])
 
     @property
     def keyspace(self):

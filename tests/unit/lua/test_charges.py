@@ -5,6 +5,7 @@ import pytest
 from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, NEW_STATE_UNITS, Interpreter, Limits
 from respraft.resp.errors import ReplyError
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.engine.test_multi import Session
 from tests.unit.lua.host import run
 
@@ -64,6 +65,7 @@ def test_a_run_costs_the_same_on_a_node_that_begins_it_again_for_lack_of_memory(
 def test_a_long_name_of_a_command_is_charged() -> None:
     session = Session()
     session.machine.use_level(3)
+    session.apply(REFUSE_LONG_COMMANDS)
     reply = session.run("EVAL", TEXT + "for i = 1, 100 do pcall(redis.call, s, 'key') end", 0)
     assert isinstance(reply, ReplyError)
     assert "too much work" in reply.text

@@ -13,6 +13,7 @@ from respraft.resp.replies import NULL_ARRAY, OK
 from respraft.server.clients.multi import Watch
 from respraft.server.clients.watch import STEPS_MAX, AbsentKeys
 from respraft.server.runtime.effect_queue import EffectQueue
+from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES
 from tests.unit.commands.lines.words import KEY_NAMES
@@ -206,6 +207,7 @@ def test_the_log_sees_a_key_that_comes_while_exec_is_under_way(
 def test_other_deletions_do_not_abort_exec_that_is_under_way() -> None:
     keyspace, old = new_keyspace(), [b"%d" % number for number in range(20_000)]
     keyspace.apply_all([[b"SET", key, b"v"] for key in old])
+    keyspace.apply(REFUSE_LONG_COMMANDS)
     since = next_revision(keyspace)
     assert keyspace.apply([b"DEL", *old]) == len(old)
     transaction(keyspace, [(0, "SET other v"), (0, "DEL other"), (1, "SET k v"), (1, "DEL k")])
@@ -218,6 +220,7 @@ def test_other_deletions_do_not_abort_exec_that_is_under_way() -> None:
 def test_a_swapdb_that_is_undone_changes_no_revision() -> None:
     keyspace = new_keyspace()
     keyspace("SET k v")
+    keyspace.apply(REFUSE_LONG_COMMANDS)
     watcher = Watcher(keyspace, b"k")
     assert "too much work" in str(
         transaction(keyspace, [(0, "SWAPDB 0 1"), *[(0, "DEL" + " k" * 90_000)] * 3])
