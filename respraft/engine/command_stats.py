@@ -8,11 +8,15 @@ measured exactly.
 The time of a command is the time that it keeps this node busy, without waiting for other nodes. A write runs
 on every node, so every node counts it. The commands of a script are counted, and their time belongs to the
 script.
+
+A command may be undone and run again, in a worker. So what its nested commands count, show and log is
+*tentative* until it ends.
 """
 
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from itertools import accumulate
 from operator import itemgetter
 from typing import Final
@@ -33,6 +37,12 @@ NAMES_MAX: Final = 2000
 
 SLOW_MAX: Final = 1000
 """Commands of one call that are reported as slow: the last ones. With a limit of 0 us, all are slow."""
+
+HELD_BYTES_MAX: Final = 16 << 20
+"""Memory for tentative output. Above it, the output is given at once, and so perhaps twice."""
+
+_HELD_ITEM_BYTES: Final = 200
+_HELD_ARGUMENT_BYTES: Final = 50
 
 _SCRIPTS: Final = (b"EVAL", b"EVALSHA", b"FCALL", b"EVAL_RO", b"EVALSHA_RO", b"FCALL_RO")
 
@@ -103,6 +113,17 @@ class Meter:
         """Commands of the present call that did much work, in order."""
         self.inside: list[Sequence[Args]] = []
         """Commands of each transaction in the present call."""
+        self.show: Callable[[int, Args], None] | None = None
+        """Gets database and arguments of each command of a script, while a client runs MONITOR."""
+        self.long_commands: Final[Counter[tuple[str, str]]] = Counter()
+        """Since the start, by kind and outcome (`long_commands.py`)."""
+        self.has_tentative = False
+        """The client's command must end with `settle` or `retract`."""
+        self._tentative_calls: dict[bytes, int] = {}
+        self._tentative_failures: dict[bytes, int] = {}
+        self._tentative_inside = 0  # So many of the last items of `inside`.
+        self._held: list[Callable[[], None]] = []
+        self._held_bytes = 0
         self._usage: dict[bytes, Usage] = {}
 
     def count(self, commands: Sequence[Args], start_s: float) -> None:
@@ -166,6 +187,62 @@ class Meter:
         """Count a call whose time was not measured."""
         self.of(definition.name).untimed += 1
         self.count_failure(definition, reply)
+
+    def begin_transaction(self, commands: Sequence[Args]) -> None:
+        """Note the commands of a transaction, tentatively."""
+        self.inside.append(commands)
+        self._tentative_inside += 1
+        self.has_tentative = True
+
+    def count_script_call(self, definition: Definition, reply: object) -> None:
+        """Count a call of a script, tentatively."""
+        self._tentative_calls[definition.name] = self._tentative_calls.get(definition.name, 0) + 1
+        self.has_tentative = True
+        self.count_nested_failure(definition, reply)
+
+    def count_nested_failure(self, definition: Definition, reply: object) -> None:
+        """Do what `count_failure` does, tentatively."""
+        if isinstance(reply, ReplyError):
+            self._tentative_failures[definition.name] = self._tentative_failures.get(definition.name, 0) + 1
+            self.has_tentative = True
+
+    def show_later(self, database: int, args: Args) -> None:
+        """Give a call of a script to `show`, tentatively."""
+        if self.show is not None:
+            size = sum([len(arg) + _HELD_ARGUMENT_BYTES for arg in args])
+            self.hold(partial(self.show, database, args), size)
+
+    def hold(self, output: Callable[[], None], size: int) -> None:
+        """Call `output`, which keeps `size` bytes in memory, unless the command is retracted."""
+        self._held.append(output)
+        self._held_bytes += size + _HELD_ITEM_BYTES
+        self.has_tentative = True
+        if self._held_bytes > HELD_BYTES_MAX:
+            self._release()
+
+    def settle(self) -> None:
+        """End a client's command. What was tentative counts."""
+        for name, calls in self._tentative_calls.items():
+            self.of(name).untimed += calls
+        self._tentative_calls.clear()
+        if self._tentative_failures:
+            for name, failures in self._tentative_failures.items():
+                self.of(name).failed += failures
+            self._tentative_failures.clear()
+        self._tentative_inside, self.has_tentative = 0, False
+        if self._held:
+            self._release()
+
+    def retract(self) -> None:
+        """End a client's command that will run again. Forget what was tentative."""
+        del self.inside[len(self.inside) - self._tentative_inside :]
+        self._tentative_calls, self._tentative_failures, self._tentative_inside = {}, {}, 0
+        self._held, self._held_bytes, self.has_tentative = [], 0, False
+
+    def _release(self) -> None:
+        held, self._held, self._held_bytes = self._held, [], 0
+        for output in held:
+            output()
 
     def reset(self) -> None:
         """Forget all calls."""

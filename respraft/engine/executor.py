@@ -152,11 +152,13 @@ class Executor:
             self._end(definition, args, caller, None)
             raise
         except _NO_REPLIES:
+            self._meter.retract()
             raise
         except Exception as error:
             self.context.undo(mark)
             if caller is Caller.CLIENT and self.budget.needs_worker:
                 self.budget.end_write(0, has_batch=False)
+                self._meter.retract()
                 raise _NeedsWorker from None
             reply = self._reply_to_failure(definition, error, caller)
         finally:
@@ -205,6 +207,8 @@ class Executor:
         if caller is Caller.CLIENT:
             self._keyspace.journal.clear()
             meter.count_failure(definition, reply)
+            if meter.has_tentative:
+                meter.settle()
             if self.context.is_write:
                 weight = definition.work_of(args)
                 is_heavy = self.budget.end_write(weight, has_batch=definition.batch is not None)
@@ -213,10 +217,10 @@ class Executor:
             if is_heavy:
                 meter.heavy.append(args)
         elif caller is Caller.TRANSACTION:
-            meter.count_failure(definition, reply)
+            meter.count_nested_failure(definition, reply)
             self.budget.keep_reply()
         elif caller is Caller.SCRIPT and not definition.flags & UNMETERED:
-            meter.count_untimed(definition, reply)
+            meter.count_script_call(definition, reply)
 
     def _reply_to_failure(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
         """Return the reply for an exception, the same on every node. Raise it if the caller must fail."""
@@ -412,7 +416,7 @@ class Executor:
             if not has_revision(context, key, revision):
                 return NULL_ARRAY
         uniform = by_columns(commands)
-        self._meter.inside.append(uniform)
+        self._meter.begin_transaction(uniform)
         context.spend(work_of(commands))
         calls = self.resolver.resolve(uniform, databases, in_transaction=True)
         # A batch cannot be undone. So it must be the whole transaction, which then cannot fail.

@@ -46,8 +46,12 @@ class LargeCollections:
         elements, size = collection.extent
         if elements <= self.elements_max and size <= self.bytes_max:
             return
-        if len(self._used) < KEYS_MAX or (database, key) in self._used:
-            self._used[database, key] = Extent(collection.TYPE, elements, size)
+        self.note((database, key), Extent(collection.TYPE, elements, size))
+
+    def note(self, place: tuple[int, bytes], extent: Extent) -> None:
+        """Note a large collection by its database and key."""
+        if len(self._used) < KEYS_MAX or place in self._used:
+            self._used[place] = extent
 
     def take(self) -> dict[tuple[int, bytes], Extent]:
         """Return what was noted since the last call, by database and key. Call this once a second."""

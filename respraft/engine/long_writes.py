@@ -4,18 +4,23 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, cast
 
 from respraft.compat import at_level
+from respraft.engine.acl_users import original
 from respraft.engine.command_stats import Meter
-from respraft.engine.definition import Definition
-from respraft.engine.effect_types import Effect
+from respraft.engine.definition import Args, Definition
+from respraft.engine.effects import KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
 from respraft.engine.executor import Executor
-from respraft.engine.outcomes import Outcome, replies_of
+from respraft.engine.long_commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.engine.outcomes import KeysRead, Outcome, replies_of
+from respraft.engine.packed_effects import PackedEffects, of_kinds, pack
 from respraft.keyspace.keyspace import Keyspace
-from respraft.replica.state_machine import Kept, LongWrite, Verdict
-from respraft.resp.errors import ReplyError
-from respraft.resp.replies import checksum
+from respraft.replica.state_machine import Kept, LongWrite
+from respraft.resp.local_count import LocalCount
+from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import StateStore
 from respraft.worker.interface import Task, TaskState, Workers
 
@@ -27,9 +32,14 @@ _NO_LIMIT: Final = 1 << 60
 
 @dataclass(frozen=True, slots=True)
 class _Result:
-    outcome: Outcome
+    reply: Reply
+    has_read: bool
+    """See `KeysRead`."""
+    published: dict[tuple[int, bytes], list[int]]
+    """For each kind of message and channel, the places in a transaction's reply that count its receivers."""
     fingerprint: int
-    effects: list[Effect]
+    effects: list[PackedEffects]
+    counted: Counted
 
 
 class LongWriteRun:
@@ -42,60 +52,84 @@ class LongWriteRun:
         workers: Workers,
         store: StateStore,
         lookup: Callable[[bytes], Definition | None],
+        meter: Meter,
         level: int,
         timeout_ms: int,
-        installed: Callable[[], int],
+        installed: Callable[[], Effects],
     ) -> None:
         """Start the worker. All changes of the keyspace are on their way to `store`.
 
-        `installed` is called when the store has the worker's changes. It returns the effects that are wanted.
+        `installed` is called when the store has the worker's changes. It returns the node's `Effects`.
         """
         self.timeout_ms: Final = timeout_ms
+        self.stopwatch: Final = Stopwatch(meter.clock_s)
+        self._command = write.command
+        self._meter = meter
         self._installed = installed
-        self._task: Task[_Result] = workers.start_write(store, partial(_run, write, lookup, level))
+        job = partial(_run, write, lookup, level, WorkerMeter(meter))
+        self._task: Task[_Result] = workers.start_write(store, job)
 
     @property
     def state(self) -> TaskState:
-        return self._task.state
+        return self.stopwatch.look(self._task.state)
 
     def keep(self) -> Kept:
         result = self._task.result()
         self._task.install()
-        wanted = self._installed()
-        effects = [effect for effect in result.effects if effect.kind & wanted]
-        return Kept(result.outcome, result.fingerprint, effects)
+        effects = self._installed()
+        for (kind, channel), places in result.published.items():
+            receivers = LocalCount(effects.receivers(kind, channel))
+            for place in places:
+                cast(list[Reply], result.reply)[place] = receivers
+        count_completed(self._meter, WRITE, self._command, self.stopwatch.took_us, result.counted)
+        outcome: Outcome = result.reply
+        if result.has_read and effects.wanted & KEY_READS:
+            outcome = KeysRead(result.reply)
+        return Kept(outcome, result.fingerprint, list(of_kinds(result.effects, effects.wanted)))
 
     def close(self) -> None:
         self._task.close()
 
 
-def error_of(verdict: Verdict, timeout_ms: int) -> ReplyError:
-    """Return the reply to a long write that was dropped."""
-    if verdict is Verdict.KILLED:
-        return ReplyError("ERR", "Script killed by user with SCRIPT KILL. Nothing was changed")
-    if verdict is Verdict.TIMED_OUT:
-        return ReplyError(
-            "ERR",
-            f"the command ran longer than long-command-timeout ({timeout_ms} ms). It was stopped, and "
-            "nothing was changed",
-        )
-    if verdict is Verdict.OUT_OF_MEMORY:
-        return ReplyError("OOM", "the command needs too much memory. It was stopped, and nothing was changed")
-    return ReplyError("ERR", "the worker process of the command has died. Nothing was changed. Try again")
-
-
 def _run(
-    write: LongWrite, lookup: Callable[[bytes], Definition | None], level: int, store: StateStore
+    write: LongWrite,
+    lookup: Callable[[bytes], Definition | None],
+    level: int,
+    counting: WorkerMeter,
+    store: StateStore,
 ) -> _Result:
     """Runs in the worker."""
     keyspace = Keyspace(store, changed_bytes_max=_NO_LIMIT)
-    executor = Executor(keyspace, lookup, random.Random(0), Meter())
+    meter = Meter()
+    executor = Executor(keyspace, lookup, random.Random(0), meter)
     executor.use_compat(at_level(level))
     executor.budget.in_worker = True
     executor.context.want_effects(_ALL_KINDS)
+    counting.attach(executor, meter)
     keyspace.begin()
     outcomes = executor.apply(write.index, write.time_ms, [write.command], [write.database], ())
-    fingerprint = checksum(list(replies_of(outcomes)), write.fingerprint ^ executor.scripting.writes_checksum)
+    [reply] = replies_of(outcomes)
+    effects = pack(executor.context.effects.take())
+    written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
+    fingerprint = checksum([reply], write.fingerprint ^ written)
     keyspace.commit(write.meta(fingerprint))
     keyspace.begin_flush()()
-    return _Result(outcomes[0], fingerprint, executor.context.effects.take())
+    return _Result(
+        reply,
+        isinstance(outcomes[0], KeysRead),
+        _published(write.command, reply),
+        fingerprint,
+        effects,
+        counting.counted(meter, write.command),
+    )
+
+
+def _published(command: Args, reply: Reply) -> dict[tuple[int, bytes], list[int]]:
+    """Find the replies to PUBLISH in that of a transaction. A worker knows no subscribers."""
+    places: dict[tuple[int, bytes], list[int]] = {}
+    if command[0] == TRANSACTION and isinstance(reply, list) and LocalCount in map(type, reply):
+        for place, args in enumerate(map(original, decode_transaction(command).commands)):
+            if isinstance(reply[place], LocalCount):
+                kind = SHARD_MESSAGE if args[0].upper() == b"SPUBLISH" else MESSAGE
+                places.setdefault((kind, args[1]), []).append(place)
+    return places

@@ -158,6 +158,11 @@ class Scripting:
             self._interpreter = Interpreter(_WORKER_LIMITS if self._ctx.budget.in_worker else self.limits)
         return self._interpreter
 
+    def take_over(self, other: "Scripting") -> None:
+        """Go on with the Lua state of an earlier keyspace, and with what it has learned about scripts."""
+        self.limits, self._interpreter = other.limits, other._interpreter
+        self._reads, self._unloadable = other._reads, other._unloadable
+
     def usage(self) -> ScriptUsage:
         """Return how many scripts and functions there are, and what they need."""
         scripts, libraries = self._ctx.keyspace.scripts, self._ctx.keyspace.libraries
@@ -344,7 +349,7 @@ class Scripting:
             self.show(ctx.database, args)
         if flags & NO_SCRIPT:
             refusal = not_allowed_inside()
-            self._meter.count_untimed(definition, refusal)
+            self._meter.count_script_call(definition, refusal)
             return refusal
         return None
 
@@ -388,7 +393,11 @@ class Scripting:
 
     def log(self, level: int, text: bytes) -> None:
         """Write to this node's log."""
-        _log.log(_LEVELS[level], "%s", quoted(text))
+        write = partial(_log.log, _LEVELS[level], "%s", quoted(text))
+        if self._ctx.budget.in_worker:  # The script may be killed.
+            write()
+        else:
+            self._meter.hold(write, len(text))
 
     def is_allowed(self, args: Args) -> bool | None:
         """Tell whether a command may be called. None: there is no such command."""

@@ -6,6 +6,7 @@ keys, and opens a new keyspace when a snapshot replaces the state.
 
 import logging
 import random
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Final, TypeAlias
@@ -15,16 +16,17 @@ from respraft.engine.acl_users import Users
 from respraft.engine.batch import by_columns, with_first_subcommand
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Args, Definition
-from respraft.engine.effects import no_receivers
+from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
-from respraft.engine.long_writes import LongWriteRun, error_of
+from respraft.engine.long_commands import WRITE, Stopwatch, count_dropped, error_of
+from respraft.engine.long_writes import LongWriteRun
 from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
-from respraft.replica.state_machine import ContinueLater, LongRun, LongWrite, Verdict
+from respraft.replica.state_machine import ContinueLater, LongRun, LongWrite, TooLong, Verdict
 from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
@@ -83,7 +85,8 @@ class KeyspaceMachine:
         self._wanted_effects = 0
         self._compat = NEW_CLUSTER
         self._receivers: Callable[[int, bytes], int] = no_receivers
-        self._show: Callable[[int, list[bytes]], None] | None = None  # Gets the commands of scripts.
+        self._long_write: tuple[int, Stopwatch] | None = None  # Of the last one that has begun, by its index.
+        self._retired: deque[Iterator[bool]] = deque()  # Each step frees some memory of an earlier keyspace.
         self.expired_keys = 0
         """How many keys have gone, or lost fields, because of their TTLs."""
         self._evicted_bytes = 0  # Of earlier states.
@@ -102,7 +105,7 @@ class KeyspaceMachine:
         self._executor.context.want_effects(self._wanted_effects)
         self._executor.use_compat(self._compat)
         self._executor.context.effects.receivers = self._receivers
-        self._executor.scripting.show = self._show
+        self._executor.scripting.show = None if self.meter.show is None else self.meter.show_later
 
     @property
     def databases(self) -> int:
@@ -147,7 +150,12 @@ class KeyspaceMachine:
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
         outcomes = self._executor.apply(index, time_ms, commands, databases, reads)
-        self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
+        if outcomes and isinstance(outcomes[-1], TooLong):  # Its try is not counted, nor is the time.
+            self.meter.count(_first_of(commands, reads, len(outcomes) - 1), self.meter.clock_s())
+        elif len(outcomes) < len(commands) + len(reads):
+            self.meter.count(_first_of(commands, reads, len(outcomes)), start_s)
+        else:
+            self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
         self._run_load += self._executor.budget.entry_load()
         return outcomes
@@ -155,23 +163,33 @@ class KeyspaceMachine:
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
         self._keyspace.begin_flush()
-        return LongWriteRun(
+        run = LongWriteRun(
             write,
             workers=self._workers,
             store=self._store,
             lookup=self._lookup,
+            meter=self.meter,
             level=self._compat.level,
             timeout_ms=self._keyspace.settings.long_command_timeout,
             installed=self._reopen,
         )
+        self._long_write = write.index, run.stopwatch
+        return run
 
-    def _reopen(self) -> int:
+    def _reopen(self) -> Effects:
+        """Forget all cached rows, because a worker has changed the store."""
+        keyspace, scripting = self._keyspace, self._executor.scripting
         self.restore(self._store)
-        return self._wanted_effects
+        self._executor.scripting.take_over(scripting)
+        self._retired.append(keyspace.release())
+        return self._executor.context.effects
 
-    def drop_long(self, _write: LongWrite, verdict: Verdict) -> Reply:
-        """Return the reply to a long write that does not count."""
-        return error_of(verdict, self._keyspace.settings.long_command_timeout)
+    def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
+        """Count a long write that is dropped, and return its reply."""
+        begun = self._long_write
+        took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
+        count_dropped(self.meter, WRITE, write.command, took_us, verdict)
+        return error_of(write.command, verdict, self._keyspace.settings.long_command_timeout)
 
     def checksum(self, replies: list[Outcome], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
@@ -214,7 +232,12 @@ class KeyspaceMachine:
         return self._executor.context.effects.take()
 
     def takes_more(self) -> bool:
-        """Tell whether entries may be applied now. False: the store is behind."""
+        """Tell whether entries may be applied now. False: the store is behind.
+
+        This is called in each turn, so it also frees a part of an earlier keyspace.
+        """
+        if self._retired and not next(self._retired[0], False):
+            self._retired.popleft()
         return self._keyspace.takes_more()
 
     def meta(self, key: bytes) -> bytes | None:
@@ -261,7 +284,8 @@ class KeyspaceMachine:
     def show_scripts(self, show: Callable[[int, list[bytes]], None] | None) -> None:
         """Let a function have database and arguments of each command that a script calls. None: show
         nobody."""
-        self._show = self._executor.scripting.show = show
+        self.meter.show = show
+        self._executor.scripting.show = None if show is None else self.meter.show_later
 
     def may_only_read(self, args: list[bytes]) -> bool:
         """Tell whether a script should run without a log entry (`Scripting.may_only_read`)."""
@@ -318,3 +342,9 @@ class KeyspaceMachine:
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
         return self._keyspace.digest()
+
+
+def _first_of(commands: Sequence[Args], reads: Sequence[tuple[int, int, Args]], count: int) -> list[Args]:
+    """Return the writes and reads of an entry that has ended after `count` of them."""
+    ran = [read[2] for place, read in enumerate(reads) if read[0] + place < count]
+    return list(commands)[: count - len(ran)] + ran

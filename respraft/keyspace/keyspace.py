@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final, NamedTuple
+from zlib import crc32
 
 from respraft.keyspace.budget import PINNED_BYTES_MAX, RowBudget
 from respraft.keyspace.database import Database
@@ -287,6 +288,30 @@ class Keyspace:
         for key, value in self._store.iterate(b"", END):
             digest.update(b"%d %d %b%b" % (len(key), len(value), key, value))
         return digest.digest()
+
+    def checksum_of_changes(self) -> int:
+        """Return 32 bits for the buffered rows. Compare only keyspaces that began with the same store."""
+        dropped = [crc32(prefix) for database in self._by_number for prefix in database.dropped]
+        return sum([rows.checksum_of_changes() for rows in self._tally.changed]) + sum(dropped) & 0xFFFFFFFF
+
+    def release(self) -> Iterator[bool]:
+        """Free the memory in short steps. The store has all changes, and the keyspace is not used again."""
+        freed = 0
+        for rows in [*self._written, *self._tally.reading]:
+            for entries in rows.release():
+                freed += 1
+                while entries or freed >= EVICTED_AT_ONCE:
+                    count = min(len(entries), EVICTED_AT_ONCE - freed)
+                    for _ in range(count):
+                        entries.popitem()
+                    freed += count
+                    if freed >= EVICTED_AT_ONCE:
+                        freed = 0
+                        yield True
+        self._written.clear()
+        self._tally.reading.clear()
+        for database in self._by_number:
+            database.collections.clear()
 
     def trim(self) -> None:
         """Evict rows from the read cache until it is within its limit."""

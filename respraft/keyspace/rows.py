@@ -22,6 +22,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import chain, islice, repeat
 from typing import Final, Protocol, TypeAlias
+from zlib import crc32
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import placed, without_place
@@ -436,6 +437,19 @@ class Rows:
         if written:
             self._below = [changes for changes in self._below if changes not in written]
         return written
+
+    def checksum_of_changes(self) -> int:
+        """Return a checksum of the recent changes. Their order does not count."""
+        changes, start = self._recent, crc32(self.prefix)
+        total = start * changes.clears + sum([crc32(low + high, start) for low, high in changes.ranges])
+        for key, value in changes.rows.items():
+            of_key = crc32(key, start)
+            total += of_key if value is None else crc32(value, of_key ^ 1)
+        return total
+
+    def release(self) -> list[dict[bytes, bytes | None]]:
+        """Return the dictionaries that have the memory of this map. Nobody uses the map any more."""
+        return [self._read, *[changes.rows for changes in (self._recent, *self._below)]]
 
     def forget(self, rows_max: int) -> bool:
         """Evict the oldest rows of the read cache. Return whether it is empty."""

@@ -13,19 +13,21 @@ the replicated setting `watch-history-max-revisions`.
 """
 
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from respraft.engine.acl import User
 from respraft.engine.costs import STEPS_PER_ELEMENT
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
 from respraft.engine.glob import PatternMatcher
+from respraft.engine.packed_effects import PackedEffects
 from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import Push, Reply, encode
+from respraft.resp.replies import Push, Reply, encode, encode_all
 from respraft.server.runtime.effect_queue import EffectQueue
 
 SETTING: Final = "watch-history-max-revisions"
@@ -76,6 +78,8 @@ class Change(NamedTuple):
     revision: int
     events: list[KeyEffect]
     key_bytes: int
+    packs: Sequence[PackedEffects] = ()
+    """In place of `events`, if a long write has many. Then `key_bytes` is their size."""
 
     @property
     def memory_bytes(self) -> int:
@@ -89,6 +93,38 @@ class _Portion(NamedTuple):
     data: bytes
     changes: int
     steps: int
+
+
+_Demand: TypeAlias = tuple[bytes, int, int, User | None]
+"""Pattern, position, protocol and user. Clients with the same ones get the same bytes."""
+
+
+class _LargeMessage:
+    """The message for a change that is in packs. It is encoded over many passes."""
+
+    def __init__(self, demand: _Demand, matcher: PatternMatcher, change: Change) -> None:
+        self.demand = demand
+        self._matcher = matcher
+        self.revision = change.revision
+        self._packs = deque(change.packs)
+        self._parts: list[bytes] = []
+        self._count = 0
+
+    def advance(self) -> _Portion | None:
+        """Encode one pack. Return the portion after the last one."""
+        _, _, protocol, user = self.demand
+        events = [each for each in self._packs.popleft().unpack() if isinstance(each, KeyEffect)]
+        if _compare_steps(self._matcher, sum([len(each.key) for each in events])) > CHANGE_STEPS_MAX:
+            return _Portion(b"", 0, 0)
+        matching = _matching([each for each in events if each.kind & ALL_EFFECTS], self._matcher, user)
+        self._parts.append(encode_all(matching, protocol))
+        self._count += len(matching)
+        if self._packs:
+            return None
+        start = _message(self.revision, [], protocol).removesuffix(b"*0\r\n")
+        return _Portion(
+            b"".join([start, b"*%d\r\n" % self._count, *self._parts]) if self._count else b"", 1, 0
+        )
 
 
 class Client(Protocol):
@@ -150,6 +186,7 @@ class ChangeFeed(EffectReceiver):
         self._base = 0  # Position of the first one.
         self._known_from = 0  # All changes from this revision on are here.
         self._watches: dict[Client, _Watch] = {}  # The first one has its turn next.
+        self._large: _LargeMessage | None = None  # One at a time, because it takes much memory.
         self._scheduled = False
         self._remembers = False
         effects.record = self._record
@@ -237,7 +274,10 @@ class ChangeFeed(EffectReceiver):
         for revision, group in groupby(effects, attrgetter("revision")):
             events = [each for each in group if each.kind & ALL_EFFECTS]
             if events:
-                change = Change(revision, events, sum([len(each.key) for each in events]))
+                if type(events[0]) is PackedEffects:
+                    change = Change(revision, [], sum([len(each.data) for each in events]), events)
+                else:
+                    change = Change(revision, events, sum([len(each.key) for each in events]))
                 self._changes.append(change)
                 self._memory_bytes += change.memory_bytes
         self._forget_oldest()
@@ -268,7 +308,7 @@ class ChangeFeed(EffectReceiver):
         bytes."""
         self._scheduled = False
         end = self._base + len(self._changes)
-        portions: dict[tuple[bytes, int, int, User | None], _Portion] = {}
+        portions: dict[_Demand, _Portion] = {}
         waits = behind = False
         steps = 0
         for client, watch in list(self._watches.items()):
@@ -285,17 +325,31 @@ class ChangeFeed(EffectReceiver):
                 # The effects of a turn come after its replies, so `watch` has not seen these changes.
                 watch.position = self._position_after(watch.known)
                 behind = True
+            elif (change := self._changes[watch.position - self._base]).packs:
+                self._large = self._large or _LargeMessage(_demand(client, watch), watch.matcher, change)
             else:
-                user = None if client.user.may_do_all else client.user
-                name = watch.pattern, watch.position, client.protocol, user
+                name = _demand(client, watch)
                 portion = portions.get(name)
                 if portion is None:
-                    portion = portions[name] = self._portion(watch, client.protocol, user)
+                    portion = portions[name] = self._portion(watch, client.protocol, name[3])
                     steps += portion.steps
                 steps += self._send(client, watch, portion)
                 behind = behind or watch.position < end
+        if self._large is not None:
+            self._continue_large(self._large)
+            behind = True
         if behind or waits:
             self._schedule(0.0 if behind else RETRY_S)
+
+    def _continue_large(self, large: _LargeMessage) -> None:
+        """Encode more of the message. If it is complete, send it to all clients that wait for it."""
+        portion = large.advance()
+        if portion is not None:
+            self._large = None
+            for client, watch in list(self._watches.items()):
+                is_known = watch.known >= large.revision
+                if watch.position >= self._base and not is_known and _demand(client, watch) == large.demand:
+                    self._send(client, watch, portion)
 
     def _portion(self, watch: _Watch, protocol: int, user: User | None) -> _Portion:
         """Encode the next changes. `user`: None if nothing is forbidden. The portion has no changes if the
@@ -304,18 +358,13 @@ class ChangeFeed(EffectReceiver):
         start = watch.position - self._base
         messages: list[bytes] = []
         count = steps = 0
-        for revision, events, key_bytes in self._changes[start : start + PORTION]:
-            compare_steps = key_bytes * matcher.steps_per_byte // STEPS_PER_ELEMENT
-            if steps >= PORTION or compare_steps > CHANGE_STEPS_MAX:
+        for revision, events, key_bytes, packs in self._changes[start : start + PORTION]:
+            compare_steps = _compare_steps(matcher, key_bytes)
+            if packs or steps >= PORTION or compare_steps > CHANGE_STEPS_MAX:
                 break
             steps += len(events) + compare_steps
             count += 1
-            matching: list[Reply] = [
-                [each.event.encode(), each.database, each.key]
-                for each in events
-                if each.event in WHOLE_DATABASE
-                or (matcher.matches(each.key) and (user is None or user.may_read(each.key)))
-            ]
+            matching = _matching(events, matcher, user)
             if matching:
                 messages.append(_message(revision, matching, protocol))
         return _Portion(b"".join(messages), count, steps)
@@ -336,6 +385,23 @@ class ChangeFeed(EffectReceiver):
         last = self._changes[watch.position - self._base - 1]
         client.push(portion.data or _message(last.revision, [], client.protocol))
         return STEPS_TO_SEND
+
+
+def _demand(client: Client, watch: _Watch) -> _Demand:
+    return watch.pattern, watch.position, client.protocol, None if client.user.may_do_all else client.user
+
+
+def _compare_steps(matcher: PatternMatcher, key_bytes: int) -> int:
+    return key_bytes * matcher.steps_per_byte // STEPS_PER_ELEMENT
+
+
+def _matching(events: list[KeyEffect], matcher: PatternMatcher, user: User | None) -> list[Reply]:
+    return [
+        [each.event.encode(), each.database, each.key]
+        for each in events
+        if each.event in WHOLE_DATABASE
+        or (matcher.matches(each.key) and (user is None or user.may_read(each.key)))
+    ]
 
 
 def _message(revision: int, events: list[Reply], protocol: int) -> bytes:

@@ -4,7 +4,8 @@
 
 The queue delivers at the end of a pass of the event loop, when the replies to the commands have been sent, or
 when a client sends something. So no command is answered before the effects of earlier replies. The queue
-delivers many effects in portions, so that the node can do other work in between.
+delivers many effects in portions, so that the node can do other work in between. Those of a long write
+wait in packs, and each pack is a portion.
 
 After a start, the node applies some log entries again. An earlier process may have delivered their effects.
 They are delivered again, because a client may wait for one of them. Subscribers do not get these old
@@ -18,6 +19,7 @@ from typing import Any, Final
 
 from respraft.engine.effect_types import Effect
 from respraft.engine.effects import PLACE_BITS
+from respraft.engine.packed_effects import PackedEffects
 from respraft.node.interface import EffectReceiver
 from respraft.resp.replies import OK
 from respraft.server.runtime.deferred import Deferred
@@ -27,6 +29,9 @@ QUEUED_MAX: Final = 100_000
 
 PORTION: Final = 500
 """Effects that are delivered at once. With a few listeners this takes about 1 ms."""
+
+PORTIONS_IN_A_HURRY: Final = 16
+"""More portions in one pass while later effects pile up behind the packs of a long write."""
 
 _log: Final = logging.getLogger("respraft.effects")
 
@@ -58,7 +63,8 @@ class EffectQueue:
         self.on_awaited: Callable[[int], None] = _nothing
         """Gets `awaited` when it may have changed."""
         self._listeners: dict[EffectReceiver, tuple[int, bool]] = {}
-        self._queue: deque[Effect] = deque()
+        self._queue: deque[Any] = deque()  # Effects and packs.
+        self._packs = 0  # In the queue.
         self._queued_total = 0
         self._marks: deque[tuple[int, Deferred]] = deque()  # Each waits until so many effects are delivered.
         self._missed = False  # True: listeners must be told that effects were lost.
@@ -100,6 +106,8 @@ class EffectQueue:
                 len(self._queue),
             )
             self.on_effects_missed()
+        if effects and type(effects[0]) is PackedEffects:  # Then all are.
+            self._packs += len(effects)
         self._queue.extend(effects)
         self._queued_total += len(effects)
         self._schedule()
@@ -107,6 +115,7 @@ class EffectQueue:
     def on_effects_missed(self) -> None:
         """Drop the effects that wait, and tell all listeners."""
         self._queue.clear()
+        self._packs = 0
         self._missed = True
         self._schedule()
 
@@ -115,7 +124,7 @@ class EffectQueue:
 
         If very many wait, they come later, so that they do not hold up the clients.
         """
-        if 0 < len(self._queue) <= PORTION and not self._missed:
+        if 0 < len(self._queue) <= PORTION and not self._missed and not self._packs:
             self._deliver_portion()
 
     def when_delivered(self) -> Deferred:
@@ -140,6 +149,9 @@ class EffectQueue:
             for listener in list(self._listeners):
                 listener.on_effects_missed()
         self._deliver_portion()
+        if self._packs and len(self._queue) > QUEUED_MAX // 10:
+            for _ in range(PORTIONS_IN_A_HURRY):
+                self._deliver_portion()
         while self._marks and self._marks[0][0] <= self._queued_total - len(self._queue):
             self._marks.popleft()[1].resolve(OK)
         if self._queue:
@@ -147,7 +159,15 @@ class EffectQueue:
 
     def _deliver_portion(self) -> None:
         queue = self._queue
-        portion = [queue.popleft() for _ in range(min(PORTION, len(queue)))]
+        portion: list[Effect] = []
+        if not self._packs:
+            portion = [queue.popleft() for _ in range(min(PORTION, len(queue)))]
+        elif type(queue[0]) is PackedEffects:
+            self._packs -= 1
+            portion = queue.popleft().unpack()
+        else:
+            while len(portion) < PORTION and type(queue[0]) is not PackedEffects:
+                portion.append(queue.popleft())
         for listener, (kinds, _) in list(self._listeners.items()):
             effects = [effect for effect in portion if effect.kind & kinds]
             if effects:

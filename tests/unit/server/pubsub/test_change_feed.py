@@ -8,6 +8,7 @@ import pytest
 from respraft.engine.acl import User, changed
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
+from respraft.engine.packed_effects import PACK_EFFECTS, pack
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
 from respraft.server.pubsub import change_feed as module
@@ -195,3 +196,27 @@ def test_a_client_learns_the_revision_although_only_other_keys_change() -> None:
     while passes:
         passes.pop(0)()
     assert client.pushed == encode(Push([b"change", last << PLACE_BITS, []]), 2)
+
+
+def test_a_long_write_is_one_message_that_is_encoded_over_many_passes() -> None:
+    history, effects, passes = new_history()
+    patterns = {Watcher(1): b"*", Watcher(2, protocol=3): b"*", Watcher(3): b"7*", Watcher(4): b"none"}
+    for client, pattern in patterns.items():
+        history.watch(client, pattern, None)
+    keys = [b"%d" % number for number in range(3 * PACK_EFFECTS)]
+    changes = {1 << PLACE_BITS: [b"7"], 2 << PLACE_BITS: keys, 3 << PLACE_BITS: [b"77"]}
+    for revision, changed_keys in changes.items():
+        events = [KeyEffect(STRING_EVENT, "set", key, 0, revision) for key in changed_keys]
+        effects.on_effects(pack(events) if len(events) > 1 else events)
+    count = 0
+    while passes:
+        passes.pop(0)()
+        count += 1
+    assert count >= 3 * len(patterns)
+    for client, pattern in patterns.items():
+        matching = {
+            revision: [[b"set", 0, key] for key in each if key.startswith(pattern.rstrip(b"*"))]
+            for revision, each in changes.items()
+        }
+        expected = [Push([b"change", revision, events]) for revision, events in matching.items() if events]
+        assert client.pushed == b"".join([encode(message, client.protocol) for message in expected])

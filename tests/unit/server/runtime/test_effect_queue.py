@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT, LIST_EVENT, STRING_EVENT
+from respraft.engine.packed_effects import PACK_EFFECTS, pack
 from respraft.node.interface import EffectReceiver
 from respraft.server.runtime.effect_queue import PORTION, QUEUED_MAX, EffectQueue
 
@@ -119,3 +120,19 @@ def test_a_command_can_wait_for_the_effects_of_its_turn() -> None:
     for _ in range(3):
         loop.end_pass()
     assert listener.got.index("reply") == 3 * PORTION
+
+
+def test_the_packs_of_a_long_write_are_delivered_one_by_one_and_in_order() -> None:
+    loop, listener = Loop(), Listener()
+    loop.queue.listen(listener, GENERIC_EVENT)
+    events = [str(number) for number in range(3 * PACK_EFFECTS)]
+    loop.queue.on_effects([effect(event="before")])
+    loop.queue.on_effects(pack([effect(event=event) for event in events]))
+    loop.queue.on_effects([effect(event="after")])
+    delivered = loop.queue.when_delivered()
+    counts = []
+    while not delivered.resolved:
+        loop.end_pass()
+        counts.append(len(listener.got))
+    assert listener.got == ["before", *events, "after"]
+    assert counts[:4] == [1 + packs * PACK_EFFECTS for packs in range(4)]
