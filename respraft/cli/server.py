@@ -24,6 +24,7 @@ from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import Config
 from respraft.engine.command_stats import Meter
+from respraft.engine.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
@@ -46,6 +47,9 @@ from respraft.server.stats.memory import limit_allocator, quiet_garbage_collecto
 from respraft.server.stats.status import readiness
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state_interface import StateStore
+from respraft.storage.state_memory import MemoryStateStore
+from respraft.worker.interface import Workers
+from respraft.worker.processes import ProcessWorkers
 
 SWITCH_INTERVAL_S: Final = 0.0005
 """How long a thread may run while another one waits for the GIL. With Python's default of 5 ms, the event
@@ -68,7 +72,10 @@ def serve(config: Config) -> int:
     try:
         own = join.configured(config)
         with (
-            contextlib.closing(ConsensusNode(own, partial(_keyspace, own))) as node,
+            # First, because it forks: no thread and no database may exist yet.
+            contextlib.closing(ProcessWorkers(own.node.data_dir, 4 << 30, _prepare_workers)) as workers,
+            contextlib.closing(ConsensusNode(own, partial(_keyspace, own, workers))) as node,
+            contextlib.closing(workers),  # Its files go while the data directory is locked.
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
             node.arithmetic = fingerprint()
@@ -86,12 +93,22 @@ def serve(config: Config) -> int:
         return EXIT_FAILED
 
 
-def _keyspace(config: Config, store: StateStore) -> KeyspaceMachine:
+def _prepare_workers() -> None:
+    """Runs in the fork server. Load all that a command loads at its first use: the files may be replaced."""
+    limit_allocator()
+    locale.setlocale(locale.LC_ALL, "C")
+    published()
+    machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
+    machine.read([(0, [b"EVAL_RO", b"return cjson.encode({})", b"0"])], 0, 0)
+
+
+def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMachine:
     return KeyspaceMachine(
         store,
         lookup=lookup,
         replay=replay,
         meter=Meter(time.perf_counter),
+        workers=workers,
         read_bytes_max=config.storage.row_cache_bytes,
         changed_bytes_max=config.storage.state_write_buffer_bytes,
     )

@@ -40,6 +40,9 @@ class ReplyError(Exception):
             return NotImplemented
         return self.code == other.code and self.text == other.text
 
+    def __reduce__(self) -> tuple[type["ReplyError"], tuple[str, str]]:
+        return ReplyError, (self.code, self.text)
+
     def __hash__(self) -> int:
         return hash((self.code, self.text))
 

@@ -144,6 +144,9 @@ class NullArray:
 
     __slots__ = ()
 
+    def __reduce__(self) -> str | tuple[Any, ...]:
+        return "NULL_ARRAY"
+
 
 class Later(NullArray):
     """A read has found nothing. If its client blocks, the read is retried as another command."""
@@ -152,6 +155,9 @@ class Later(NullArray):
 
     def __init__(self, args: list[bytes]) -> None:
         self.args = args
+
+    def __reduce__(self) -> str | tuple[Any, ...]:
+        return Later, (self.args,)
 
 
 NULL_ARRAY: Final = NullArray()

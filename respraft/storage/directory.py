@@ -6,6 +6,7 @@
         raft/         the Raft log (`log.py`)
         state/N/      the state (`state_directory.py`)
         checkpoint/N/ copies of the state that are being sent to other nodes
+        worker/N/     copies of the state on which long commands run (`worker/processes.py`)
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         skipped-N.txt the commands of a log entry that `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)

@@ -21,13 +21,23 @@ import msgspec
 
 from respraft.storage.directory import ACTIVITY, sync_directory
 from respraft.storage.interface import NodeIdentity, StartRefused
-from respraft.storage.state_directory import CHECKPOINTS, STATES, WRONG_STATE
+from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
 
 NOTE: Final = "rejoin.json"
 
 _OLDER_COPY: Final = "older-copy"
 
-_DATA: Final = (ACTIVITY, WRONG_STATE, STATES, CHECKPOINTS, _OLDER_COPY, "raft", "log.mark", "log.mark.new")
+_DATA: Final = (
+    ACTIVITY,
+    WRONG_STATE,
+    STATES,
+    CHECKPOINTS,
+    WORKERS,
+    _OLDER_COPY,
+    "raft",
+    "log.mark",
+    "log.mark.new",
+)
 """What is moved, in this order. While the mark is there, no start takes the directory for a new one."""
 
 

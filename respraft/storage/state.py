@@ -16,21 +16,31 @@ How it is tuned:
 * Iterators have an upper bound. Without one, an iterator at the end of a database would walk through all
   deleted rows behind it.
 
+A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
+deletion of a range into such a file. So a change with ranges has three durable steps:
+
+1. The file moves into the database's directory, as `INGESTED_FILE`.
+2. One write deletes the ranges, and sets the mark `INGESTING`.
+3. RocksDB ingests the file, which deletes the mark. A start that finds the mark does this first.
+
 The iterators of rocksdict that look like Python's (`items`, `keys`) treat a damaged block as the end of the
 data. So this module uses the lower-level iterator, and checks its status at the end.
 """
 
 import contextlib
+import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Any, Final, cast
 
 from rocksdict import (
+    AccessType,
     BlockBasedOptions,
     Cache,
     Checkpoint,
     DBCompressionType,
+    IngestExternalFileOptions,
     Options,
     RdictIter,
     ReadOptions,
@@ -38,6 +48,7 @@ from rocksdict import (
     WriteOptions,
 )
 
+from respraft.storage.directory import sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rocksdb import Compactor, find_recycled_record, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
@@ -84,25 +95,40 @@ are deleted during the pause are compacted together."""
 INFO_LOGS_MAX: Final = 2
 """How many of RocksDB's own text logs are kept."""
 
+INGESTING: Final = b"\0ingest"
+"""A key that exists while the ranges of a change are deleted, and its file is not ingested yet."""
+
+INGESTED_FILE: Final = "ingested"
+
 
 class RocksStateStore(StateStore):
     """A RocksDB database with one column family. Flushing several column families would not be atomic."""
 
-    def __init__(self, path: Path, *, write_buffer_bytes: int, block_cache_bytes: int) -> None:
-        """Open the database in the directory `path`, or create it.
+    def __init__(
+        self, path: Path, *, write_buffer_bytes: int, block_cache_bytes: int, read_only: bool = False
+    ) -> None:
+        """Open the database in the directory `path`, or create it. `read_only` is for a checkpoint.
 
         Raises:
             StorageFailed: The database cannot be opened.
             StartRefused: The database is damaged, or holds an incomplete step.
         """
-        _refuse_damage(path)
+        if not read_only:
+            _refuse_damage(path)
+        self._ingested = path / INGESTED_FILE
+        self._read_only = read_only
         self._write_buffer_bytes = write_buffer_bytes
         self._half_way = False  # A step is being written in pieces, or failed on the way.
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
+        options = state_options(write_buffer_bytes, block_cache_bytes)
+        if read_only:
+            options.set_advise_random_on_open(False)  # Long commands read much, so the kernel reads ahead.
+            options.set_skip_stats_update_on_db_open(True)
+            options.set_max_file_opening_threads(1)
         try:
-            self._database = open_database(path, state_options(write_buffer_bytes, block_cache_bytes))
+            self._database = open_database(path, options, AccessType.read_only(False) if read_only else None)
         except Exception as error:
             raise StorageFailed(f"cannot open the state database {path}: {error}") from error
         if self.get(HALF_WAY) is not None:
@@ -112,6 +138,11 @@ class RocksStateStore(StateStore):
                 "crashed just after there was space again. Nothing was changed. Run `respraft repair "
                 "--rejoin --config FILE`: it moves this data aside, and the node comes back as a new member"
             )
+        if self.get(INGESTING) is not None:
+            self._ingest(self._ingested)
+        elif not read_only:
+            with contextlib.suppress(OSError):  # Only disk space depends on it.
+                self._ingested.unlink()
         self._compactor = Compactor(self._database, "respraft-state-compaction", pause=COMPACTION_PAUSE)
 
     def get(self, key: bytes) -> bytes | None:
@@ -186,6 +217,30 @@ class RocksStateStore(StateStore):
             give_way()
         self._half_way = False
 
+    def ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
+        """Delete ranges, then add the rows of a file from `StateCopy.save`: atomically and durably.
+
+        The file is gone afterwards. Readers may see a part of the change during the call.
+        """
+        self.flush()  # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.
+        if cleared:
+            try:
+                shutil.move(path, self._ingested)
+                sync_directory(self._ingested.parent)
+            except OSError as error:
+                raise StorageFailed(f"cannot move {path} to the state database: {error}") from error
+            self.write({INGESTING: b""}, cleared)
+            self.flush()
+        self._ingest(self._ingested if cleared else path)
+
+    def _ingest(self, path: Path) -> None:
+        options = IngestExternalFileOptions()
+        options.set_move_files(True)
+        try:
+            self._database.ingest_external_file([str(path)], options)
+        except Exception as error:
+            raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
+
     def compact(self, low: bytes, high: bytes) -> None:
         # A compaction flushes the memtable if that contains rows of the range. It must not flush a part of a
         # step. So the deletion itself is flushed here, and later steps write nothing to the range.
@@ -209,8 +264,9 @@ class RocksStateStore(StateStore):
     def close(self) -> None:
         if self._half_way:
             return  # Closing the database would flush a part of a step. The next start sees a crash instead.
-        self.flush()
-        self._compactor.close(finish=False)
+        if not self._read_only:
+            self.flush()
+            self._compactor.close(finish=False)
         with contextlib.suppress(Exception):  # `close` also tries to flush, which is no longer possible.
             self._database.close()
 

@@ -10,6 +10,7 @@ first piece sets it and the last one deletes it.
 
 import select
 from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
@@ -31,6 +32,9 @@ ENTRIES_AT_ONCE: Final = 256
 
 _PAUSE_S: Final = 10e-6
 """The kernel waits for 60 us. That is enough for another thread to wake up and take the GIL."""
+
+_awaited: Final[set[Future[None]]] = set()
+"""See `hurry_until`."""
 
 Block: TypeAlias = tuple[Sequence[bytes], Sequence[bytes | None]]
 """Keys, and as many values. None deletes a key."""
@@ -74,12 +78,28 @@ def in_pieces(step: Step, at_once: int) -> Iterator[Piece]:
 
 
 def give_way() -> None:
+    """Let other threads run between two pieces."""
+    if not _awaited:
+        pause()
+
+
+def pause() -> None:
     """Release the GIL for a moment.
 
     `time.sleep` would fail under libfaketime, with which fault injection changes clocks: it sleeps until an
     absolute time, and raises EINVAL if that time is over. The flush would then fail, and end the node.
     """
     select.select((), (), (), _PAUSE_S)
+
+
+def hurry_until(done: Future[None]) -> None:
+    """Let `give_way` do nothing for a while, because all writes of clients wait for the store.
+
+    On a busy host, each pause takes milliseconds. A thread that waits for the GIL still gets it after the
+    switch interval, because this module is not compiled.
+    """
+    _awaited.add(done)
+    done.add_done_callback(_awaited.discard)
 
 
 def let_go(entries: dict[bytes, Any]) -> None:

@@ -2,6 +2,7 @@
 
     DIR/state/N/          states; `LogStore.state_number` names the current one
     DIR/checkpoint/N/     copies of the state, while they are being sent to other nodes
+    DIR/worker/N/         copies of the state for workers, and the changes of a worker
     DIR/wrong-state       exists if the current state differs from that of other nodes and must be replaced
 
 A state that arrives from another node gets the next number. It becomes the current state when the log names
@@ -19,6 +20,7 @@ WRONG_STATE: Final = "wrong-state"
 
 STATES: Final = "state"
 CHECKPOINTS: Final = "checkpoint"
+WORKERS: Final = "worker"
 
 
 class StateDirectories:
@@ -27,6 +29,7 @@ class StateDirectories:
     def __init__(self, data_dir: Path) -> None:
         self._states = data_dir / STATES
         self._checkpoints = data_dir / CHECKPOINTS
+        self._workers = data_dir / WORKERS
 
     def path(self, number: int) -> Path:
         """Return the directory of state `number`. It may not exist yet."""
@@ -35,7 +38,7 @@ class StateDirectories:
     def clean(self, current: int) -> list[Path]:
         """Remove and return all directories except that of state `current`."""
         left_over = [path for path in _numbered(self._states) if path != self.path(current)]
-        left_over += _numbered(self._checkpoints)
+        left_over += _numbered(self._checkpoints) + _numbered(self._workers)
         for path in left_over:
             remove_state(path)
         return left_over

@@ -2,7 +2,7 @@
 
     begin_write_down ──> on the thread: build the change, write it, flush it ──> the future is done
 
-Flushes and checkpoints run on the same thread, because they could otherwise make a part of a change durable.
+Flushes, checkpoints and ingestions run on the same thread: they could make a part of a change durable.
 Reads run at once, and may see a part of a change. The keyspace therefore keeps the changed rows in memory
 until the future is done.
 
@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from respraft.storage.interface import StorageFailed
+from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 
@@ -31,6 +32,8 @@ class ThreadedStateStore(StateStore):
         # Not named `_thread`: mypyc would turn that into a keyword of C.
         self._writer = thread or ThreadPoolExecutor(1, thread_name_prefix="respraft-state")
         self._failure: Exception | None = None
+        self.changes = 0
+        """How many changes were begun. While it stays the same, all checkpoints have the same rows."""
 
     def get(self, key: bytes) -> bytes | None:
         return self._store.get(key)
@@ -48,13 +51,22 @@ class ThreadedStateStore(StateStore):
         return self._submit(lambda: self._store.begin_scan().result())
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
+        self.changes += 1
         self._store.write(puts, cleared)
 
     def write_down(self, step: Step) -> None:
         self.begin_write_down(lambda: step).result()
 
     def begin_write_down(self, build: Callable[[], Step]) -> Future[None]:
+        self.changes += 1
         return self._submit(lambda: self._write_down(build))
+
+    def ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
+        """Call `RocksStateStore.ingest` after all changes that were begun earlier, and wait for it."""
+        store = self._store
+        assert isinstance(store, RocksStateStore), "only RocksDB has table files"
+        self.changes += 1
+        self._submit(lambda: store.ingest(path, cleared)).result()
 
     def compact(self, low: bytes, high: bytes) -> None:
         self._submit(lambda: self._store.compact(low, high))
@@ -63,7 +75,11 @@ class ThreadedStateStore(StateStore):
         self._submit(self._store.flush).result()
 
     def checkpoint(self, path: Path) -> None:
-        self._submit(lambda: self._store.checkpoint(path)).result()
+        self.begin_checkpoint(path).result()
+
+    def begin_checkpoint(self, path: Path) -> Future[None]:
+        """Begin a `checkpoint` that has all changes that were begun earlier, and no later ones."""
+        return self._submit(lambda: self._store.checkpoint(path))
 
     def close(self) -> None:
         try:

@@ -207,6 +207,9 @@ def has_ended(pid):
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_the_watchdog_ends_with_its_node(start, end):
     cluster = start(1)
-    [watchdog] = children_of(cluster.pid(1))
+    children = children_of(cluster.pid(1))
+    [watchdog] = [
+        pid for pid in children if b"respraft.watchdog" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    ]
     getattr(cluster, end)(1)
     eventually(lambda: has_ended(watchdog))

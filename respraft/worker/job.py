@@ -1,0 +1,72 @@
+"""What a worker process does: it runs one job on a copy of the state.
+
+node -> worker    `Request`; then the cleared ranges and the blocks of the buffered changes; then None
+worker -> node    `Finished` or `Failed`
+"""
+
+import socket
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from respraft.storage.state_batches import Step
+from respraft.storage.state_copy import StateCopy
+from respraft.storage.state_interface import StateStore
+from respraft.worker.channel import Channel
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    job: Callable[[StateStore], Any]
+    checkpoint: Path
+    block_cache_bytes: int
+    table_file: Path | None
+    """Where to save the changes. None: they are dropped."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finished:
+    result: Any
+    has_table_file: bool
+    cleared: list[tuple[bytes, bytes]]
+    to_compact: list[tuple[bytes, bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class Failed:
+    traceback: str
+    out_of_memory: bool
+
+
+def send_request(channel: Channel, request: Request, buffered: Step | None) -> None:
+    """Runs in the node. The copy gets the changes `buffered` before the job begins."""
+    channel.send(request)
+    channel.send(() if buffered is None else buffered.cleared)
+    for block in () if buffered is None else buffered.rows:
+        channel.send(block)
+    channel.send(None)
+
+
+def work(connection: socket.socket) -> None:
+    """Runs in the worker."""
+    channel = Channel(connection, shares_gil=False)
+    try:
+        outcome: Finished | Failed = _run(channel)
+    except Exception as error:
+        outcome = Failed(traceback.format_exc(), isinstance(error, MemoryError))
+    channel.send(outcome)
+
+
+def _run(channel: Channel) -> Finished:
+    request: Request = channel.receive()
+    cleared = channel.receive()
+    blocks = list(iter(channel.receive, None))  # All of them, so that the node reads a failure.
+    copy = StateCopy(request.checkpoint, block_cache_bytes=request.block_cache_bytes)
+    copy.write_down(Step(iter(blocks), cleared, 0, 0))
+    blocks.clear()
+    result = request.job(copy)
+    if request.table_file is None:
+        return Finished(result, False, [], [])
+    return Finished(result, copy.save(request.table_file), copy.cleared, copy.to_compact)

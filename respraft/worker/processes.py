@@ -1,0 +1,243 @@
+"""Workers that are processes. Each task has one, and a thread of the node that talks to it.
+
+    event loop        the store's thread    the task's thread                   worker
+    start ----------> checkpoint ---------> start the worker, send the job ---> run it (`job.py`)
+    state is DONE <------------------------ receive the result <--------------- save the changes
+    install --------> ingest the changes
+    close                                   kill the worker, delete the files
+
+Tasks that begin between the same two changes of the store share one checkpoint. So waiting reads have no
+thread, no process and no files of their own, and they cannot keep the store's thread busy.
+"""
+
+import contextlib
+import itertools
+import logging
+import os
+import shutil
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from pathlib import Path
+from typing import Any, Final, Generic
+
+from respraft.storage.interface import StorageFailed
+from respraft.storage.state_batches import Step, hurry_until
+from respraft.storage.state_directory import WORKERS
+from respraft.storage.state_interface import StateStore
+from respraft.storage.state_thread import ThreadedStateStore
+from respraft.worker.channel import Channel
+from respraft.worker.fork_server import Settings
+from respraft.worker.interface import Result, Task, TaskState, Workers
+from respraft.worker.job import Failed, Finished, Request, send_request
+from respraft.worker.launcher import Launcher, Worker
+
+READS_MAX: Final = 2
+"""Long reads that run at the same time. Each one takes a processor, and memory."""
+
+BLOCK_CACHE_SHARE: Final = 16
+BLOCK_CACHE_BYTES_MAX: Final = 256 << 20
+"""A worker's block cache may grow to this part of the node's memory, and to this size."""
+
+_log: Final = logging.getLogger("respraft.worker")
+
+
+class _Checkpoint:
+    """A copy of a store's files, with the number of tasks that need it."""
+
+    def __init__(self, store: ThreadedStateStore, directory: Path) -> None:
+        self.store: Final = store
+        self.changes: Final = store.changes
+        self.directory: Final = directory
+        self.path: Final = directory / "state"
+        self.table_file: Final = directory / "changes.sst"
+        self.users = 0
+        self.made: Future[None]
+        try:
+            directory.parent.mkdir(mode=0o700, exist_ok=True)
+            directory.mkdir(mode=0o700)
+        except OSError as error:
+            self.made = Future()
+            self.made.set_exception(error)
+        else:
+            self.made = store.begin_checkpoint(self.path)
+
+    def is_copy_of(self, store: StateStore) -> bool:
+        has_failed = self.made.done() and self.made.exception() is not None
+        return store is self.store and self.store.changes == self.changes and not has_failed
+
+    def remove(self) -> None:
+        wait([self.made])
+        shutil.rmtree(self.directory, ignore_errors=True)  # The next start removes what is left.
+
+
+class ProcessWorkers(Workers):
+    """One thread uses it and its tasks. The stores are `ThreadedStateStore`s of RocksDB."""
+
+    def __init__(self, data_dir: Path, memory_bytes: int, prepare: Callable[[], None]) -> None:
+        """Fork the fork server. Call this before the process has a second thread, or an open database.
+
+        Args:
+            data_dir: Is not touched before the first task.
+            memory_bytes: The limit for this process and its workers together.
+            prepare: Loads what all jobs need. It runs once, in the fork server, and can be pickled.
+
+        Raises:
+            OSError: No process can be started.
+        """
+        self._directory = data_dir.absolute() / WORKERS
+        self._block_cache_bytes = min(memory_bytes // BLOCK_CACHE_SHARE, BLOCK_CACHE_BYTES_MAX)
+        self._launcher = Launcher(Settings(os.getpid(), memory_bytes, prepare))
+        self._writes = ThreadPoolExecutor(1, thread_name_prefix="respraft-long-write")
+        self._reads = ThreadPoolExecutor(READS_MAX, thread_name_prefix="respraft-long-read")
+        self._remover = ThreadPoolExecutor(1, thread_name_prefix="respraft-remove")
+        self._numbers = itertools.count(1)
+        self._shared: _Checkpoint | None = None  # The newest checkpoint for reads, while it has users.
+        self._tasks: set[_ProcessTask[Any]] = set()
+
+    def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
+        checkpoint = self._new_checkpoint(store)
+        hurry_until(checkpoint.made)
+        request = Request(job, checkpoint.path, self._block_cache_bytes, checkpoint.table_file)
+        return self._start(self._writes, checkpoint, request, None)
+
+    def start_read(
+        self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
+    ) -> Task[Result]:
+        if self._shared is None or not self._shared.is_copy_of(store):
+            self._shared = self._new_checkpoint(store)
+        request = Request(job, self._shared.path, self._block_cache_bytes, None)
+        return self._start(self._reads, self._shared, request, buffered)
+
+    def close(self) -> None:
+        """Close all tasks, and wait until no process and no file is left. It may be called again."""
+        for task in list(self._tasks):
+            task.close()
+        for threads in (self._writes, self._reads, self._remover):
+            threads.shutdown()
+        self._launcher.close()
+
+    def _new_checkpoint(self, store: StateStore) -> _Checkpoint:
+        assert isinstance(store, ThreadedStateStore), "a checkpoint must wait behind earlier writes"
+        return _Checkpoint(store, self._directory / str(next(self._numbers)))
+
+    def _start(
+        self,
+        threads: ThreadPoolExecutor,
+        checkpoint: _Checkpoint,
+        request: Request,
+        buffered: Callable[[], Step] | None,
+    ) -> Task[Any]:
+        task: _ProcessTask[Any] = _ProcessTask(self._launcher, checkpoint, request, buffered, self._closed)
+        task.running = threads.submit(task.run)
+        checkpoint.users += 1
+        self._tasks.add(task)
+        return task
+
+    def _closed(self, task: "_ProcessTask[Any]") -> None:
+        self._tasks.remove(task)
+        checkpoint = task.checkpoint
+        checkpoint.users -= 1
+        if not task.running.cancel():  # A worker may use the files until it has ended.
+            self._remover.submit(wait, [task.running])
+        if not checkpoint.users:
+            self._remover.submit(checkpoint.remove)
+            if self._shared is checkpoint:
+                self._shared = None
+
+
+class _ProcessTask(Generic[Result]):
+    running: Future[None]
+    """Done when `run` has returned."""
+
+    def __init__(
+        self,
+        launcher: Launcher,
+        checkpoint: _Checkpoint,
+        request: Request,
+        buffered: Callable[[], Step] | None,
+        closed: Callable[["_ProcessTask[Any]"], None],
+    ) -> None:
+        self.state = TaskState.PREPARING
+        self.checkpoint: Final = checkpoint
+        self._launcher = launcher
+        self._input: tuple[Request, Callable[[], Step] | None] | None = request, buffered
+        self._closed = closed
+        self._lock = threading.Lock()  # For the next two.
+        self._is_closed = False
+        self._worker: Worker | None = None
+        self._finished: Finished | None = None
+
+    def result(self) -> Result:
+        assert self._finished is not None, "the state is DONE"
+        result: Result = self._finished.result
+        return result
+
+    def install(self) -> None:
+        assert self._finished is not None, "the state is DONE"
+        store = self.checkpoint.store
+        if self._finished.has_table_file:
+            store.ingest(self.checkpoint.table_file, self._finished.cleared)
+        for low, high in self._finished.to_compact:
+            store.compact(low, high)
+
+    def close(self) -> None:
+        with self._lock:
+            if self._is_closed:
+                return
+            self._is_closed = True
+            self._input = None
+            if self._worker is not None:
+                self._worker.kill()
+        self._closed(self)
+
+    # -- On the task's thread ------------------------------------------------------------------------
+
+    def run(self) -> None:
+        try:
+            self._run()
+        except (OSError, StorageFailed) as error:
+            self._fail(TaskState.DIED, f"could not be started: {error}")
+        except Exception:
+            _log.exception("the node could not talk to the worker of a long command")
+            self.state = TaskState.DIED
+
+    def _run(self) -> None:
+        self.checkpoint.made.result()
+        taken, self._input = self._input, None
+        if taken is None:
+            return
+        request, buffered = taken
+        step = None if buffered is None else buffered()
+        worker = self._launcher.start(is_write=request.table_file is not None)
+        outcome: Finished | Failed | None = None
+        try:
+            with self._lock:
+                self._worker = worker
+                if self._is_closed:
+                    return
+            self.state = TaskState.RUNNING
+            channel = Channel(worker.connection, shares_gil=True)
+            with contextlib.suppress(ConnectionError, EOFError):
+                send_request(channel, request, step)
+                outcome = channel.receive()
+            if isinstance(outcome, Finished):
+                self._finished, self.state = outcome, TaskState.DONE
+        finally:
+            worker.kill()
+            ending = worker.wait()
+            with self._lock:
+                self._worker = None
+                worker.close()
+        if isinstance(outcome, Failed):
+            state = TaskState.OUT_OF_MEMORY if outcome.out_of_memory else TaskState.DIED
+            self._fail(state, f"has failed:\n{outcome.traceback.rstrip()}")
+        elif outcome is None and ending is None:
+            self._fail(TaskState.OUT_OF_MEMORY, "was ended, because the node would exceed node.memory_bytes")
+        elif outcome is None:
+            self._fail(TaskState.DIED, f"{ending}")
+
+    def _fail(self, state: TaskState, what: str) -> None:
+        if not self._is_closed:
+            _log.warning("the worker of a long command %s", what)
+        self.state = state
