@@ -62,7 +62,7 @@ KEYSPACE_COMMANDS: Final = defined_in(
 )
 """The commands that work on the keyspace. A new module of commands is added here."""
 
-KEYSPACE: Final = CommandTable((*KEYSPACE_COMMANDS, *defined_in(internal)))
+KEYSPACE: Final = CommandTable((*KEYSPACE_COMMANDS, *defined_in(internal)), home=f"{__name__}:KEYSPACE")
 """All commands that the keyspace runs. `server/commands/` has the table of what clients may send."""
 
 lookup: Final = KEYSPACE.lookup

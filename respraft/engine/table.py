@@ -6,7 +6,8 @@ comparisons. For that the table holds each name in both usual spellings, upper-c
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Final
+from pkgutil import resolve_name
+from typing import Any, Final
 
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.resp.errors import ReplyError, unknown_command, unknown_subcommand
@@ -21,6 +22,7 @@ class CommandTable:
         allows: Callable[[int], bool] = lambda _level: True,
         *,
         refused: Mapping[bytes, str] | None = None,
+        home: str = "",
     ) -> None:
         """Take definitions of commands and of subcommands, in any order.
 
@@ -28,11 +30,13 @@ class CommandTable:
             definitions: The commands.
             allows: Tells whether commands of a feature level may be used now (`Replica.allows`).
             refused: Other commands that clients may send, and why they are refused.
+            home: The global variable with this table, as `module:name`. A worker finds its own table there.
 
         Raises:
             ValueError: A name is defined twice.
         """
         self._allows = allows
+        self._home = home
         self.refused: Final[Mapping[bytes, str]] = refused or {}
         commands: dict[bytes, Definition] = {}
         subcommands: dict[bytes, dict[bytes, Definition]] = {}
@@ -50,6 +54,10 @@ class CommandTable:
             spelling: definition for name, definition in commands.items() for spelling in (name, name.lower())
         }
         """Each command under two spellings of its name."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        assert self._home, "only a table with a home can be sent to a worker"
+        return resolve_name, (self._home,)
 
     def lookup(self, name: bytes) -> Definition | None:
         """Return the command of that name, in any mix of upper and lower case."""
