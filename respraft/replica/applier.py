@@ -305,9 +305,10 @@ class Applier:
 
     def drop_long(self, entry: Entry, write: LongWrite, verdict: Verdict, now_ms: float) -> list[Answer]:
         """Apply a long entry without its write."""
+        reply = self.machine.drop_long(write, verdict)
         self.unexecuted_index = entry.index
         self.machine.commit({**write.meta(write.fingerprint), META_UNEXECUTED: b"%d" % entry.index})
-        return self._end_long(entry, self.machine.drop_long(write, verdict), now_ms)
+        return self._end_long(entry, reply, now_ms)
 
     def _end_long(self, entry: Entry, reply: Reply, now_ms: float) -> list[Answer]:
         _, session, sequence = parse_header(entry.payload)

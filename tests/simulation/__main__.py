@@ -74,7 +74,7 @@ def _one(seed: int, ticks: int, events: int | None, kind: type[Simulation]) -> i
 
 
 def _many(results: Iterable[Result], count: int, ticks: int) -> int:
-    worst = commands = entries = lives = installs = changes = failed = undecided = 0
+    worst = commands = entries = lives = installs = changes = long_writes = failed = undecided = 0
     start_s = said_s = time.monotonic()
     for done, result in enumerate(results, start=1):
         if not result.passed:
@@ -89,6 +89,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         lives += result.lives
         installs += result.installs
         changes += result.changes
+        long_writes += len(result.verdicts)
         if time.monotonic() - said_s > PROGRESS_S or done == count:
             said_s = time.monotonic()
             bar = "#" * (30 * done // count)
@@ -97,7 +98,7 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     print(
         f"{count} seeds in {time.monotonic() - start_s:.0f} s: {failed} failed, {undecided} undecided; "
         f"{commands} commands, {entries} entries, {lives} lives, {installs} installs, "
-        f"{changes} configurations"
+        f"{changes} configurations, {long_writes} long writes"
     )
     return worst
 

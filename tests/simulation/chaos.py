@@ -18,6 +18,9 @@ LASTS_US: Final = 1_500_000
 """The longest duration of a cut, a partition or a pause."""
 WANTED_US: Final = 100_000
 """How often a node that has given up its state asks for another one."""
+STUCK_US: Final = 1_500_000
+"""An operator restarts a node whose workers have failed if it gets no other state for so long. All nodes may
+be in that situation."""
 RESTART_US: Final = 150_000
 """The longest time between two restarts of a rolling upgrade."""
 REJOINS_MAX: Final = 4
@@ -41,6 +44,10 @@ def calm(faults: Faults) -> Faults:
         garbled=0.0,
         opening_crashes=0.0,
         impatient=0.0,
+        long_writes=0.0,
+        long_timeout_ms=30_000,
+        worker_us=min(faults.worker_us, 5_000),
+        worker_failures=0.0,
         down_ms=1,
     )
 
@@ -318,13 +325,32 @@ class Chaos:
             node = self._world.rng.choice(live)
             node.give(node.want_flush)
 
-    def _give_up_state(self) -> None:
+    def depose_leader(self) -> None:
+        """Let a leader transfer leadership, die, or lose its network."""
+        if leaders := [node for node in self._live() if node.core.role is Role.LEADER]:
+            leader, way = self._world.rng.choice(leaders), self._world.rng.randrange(3)
+            if way == 0:
+                self._operator.hand_over(leader, NOBODY)
+            elif way == 1:
+                leader.die("as the leader", killed=True)
+            else:
+                links = self._network.links.values()
+                self._cut_links([link for link in links if leader.id in (link.sender, link.receiver)])
+
+    def replace_state(self, node: SimulatedNode) -> None:
+        """Let a node get a snapshot now. If it leads, it sends one, and compacts its log."""
+        followers = [each for each in self._live() if each.core.role is not Role.LEADER]
+        if node not in followers:
+            node.give(node.want_flush)
+        if followers and len(self._nodes) >= 3:
+            self._give_up_state(node if node in followers else self._world.rng.choice(followers))
+
+    def _give_up_state(self, victim: SimulatedNode | None = None) -> None:
         """Let a node believe that its state is wrong. The leader sends it another one."""
         live = self._live()
         if not live or any(node.replica.snapshots.state_is_wrong for node in live):
             return  # Production replaces a state only if a majority has another one.
-        node = self._victim(live)
-        life = node.lives
+        node = victim or self._victim(live)
 
         def give_up() -> None:
             if node.replica.snapshots.state_is_wrong:
@@ -333,9 +359,21 @@ class Chaos:
             node.say("gives up its state")
             node.wake()
             node.replica.give_up_state()
-            self._bring_state(node, life)
 
         node.give(give_up)
+
+    def bring_state(self, node: SimulatedNode, *, workers_failed: bool) -> None:
+        """Get another state for a node that has given up its own."""
+        life = node.lives
+        if not workers_failed:
+            self._bring_state(node, life)
+            return
+        self._world.schedule.after(0, lambda: self._bring_state(node, life))
+        self._world.schedule.after(STUCK_US, lambda: self._restart_if_stuck(node, life))
+
+    def _restart_if_stuck(self, node: SimulatedNode, life: int) -> None:
+        if node.up and node.lives == life and node.replica.snapshots.state_is_wrong:
+            node.die("because it has got no other state", killed=True)
 
     def _bring_state(self, node: SimulatedNode, life: int, handed_over: int = 0) -> None:
         """Do what `server/cluster/consistency_check.py` does until the node has another state."""

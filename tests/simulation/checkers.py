@@ -26,7 +26,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import HardState, LogWrite, Role
 from respraft.replica.compaction import ENTRY_BYTES
-from respraft.replica.payload import KIND_BATCH, KIND_OPEN, parse_commands, parse_header, size_of
+from respraft.replica.payload import KIND_OPEN, has_commands, parse_commands, parse_header, size_of
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.client import STRINGS_DATABASES, Group, Outcome
@@ -494,7 +494,7 @@ class NothingLost:
 
     def ended(self, group: Group) -> None:
         """A client has the final result of its group."""
-        if group.outcome is Outcome.ANSWERED:
+        if group.outcome is Outcome.ANSWERED or group.reply_lost:
             for operation in group.operations:
                 lost = len(operation.command) > 2 and operation.command[2] not in self._applied
                 assert not lost, f"{operation.command!r} was confirmed, but not applied"
@@ -522,7 +522,7 @@ class ExactlyOnce:
             if first in self._members and self._sessions.get(first, (0, 0, 0))[1] != second:
                 self._sessions[first] = (entry.index, second, 0)
                 self._nodes[entry.index] = first
-        elif kind == KIND_BATCH:
+        elif has_commands(kind):
             number, nonce, sequence = self._sessions.get(self._nodes.get(first, NOBODY), (0, 0, 0))
             if number == first and second == sequence + 1:
                 self._sessions[self._nodes[first]] = (number, nonce, second)
@@ -542,9 +542,9 @@ class ExactlyOnce:
 
     def ended(self, group: Group) -> None:
         """A client has the final result of its group."""
-        for operation in group.operations:
+        for place, operation in enumerate(group.operations):
             name, value = operation.command[0], b"".join(operation.command[2:3])
-            if group.outcome is Outcome.REFUSED and value:
+            if (group.outcome is Outcome.REFUSED or place in group.unexecuted) and value:
                 assert value not in self.applied, f"{operation.command!r} was refused, but applied"
                 self._refused.add(value)
             elif group.outcome is Outcome.ANSWERED and name == b"INCR":

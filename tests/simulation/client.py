@@ -23,7 +23,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation
-from tests.simulation.machine import as_sent
+from tests.simulation.machine import DROPPED, as_sent
 from tests.simulation.node import SimulatedNode, World
 from tests.support.accounts import Accounts, Customer
 from tests.support.accounts import Operation as AccountOperation
@@ -35,7 +35,13 @@ FADING: Final = (b"e1", b"e2")
 """Keys that may get a TTL."""
 KEYS: Final = REGISTERS + COUNTERS + FADING
 
-NOT_EXECUTED: Final = (Refusal.NO_LEADER, Refusal.BUSY, Refusal.NO_CLUSTER, Refusal.LOADING)
+NOT_EXECUTED: Final = (
+    Refusal.NO_LEADER,
+    Refusal.BUSY,
+    Refusal.LONG_WRITE,
+    Refusal.NO_CLUSTER,
+    Refusal.LOADING,
+)
 """Refusals that promise that no command of the group was or will be executed."""
 
 STRINGS_DATABASES: Final = (0, 1)
@@ -86,6 +92,8 @@ class Group:
         self.outcome = Outcome.WAITING
         self.asked_us = 0
         self.stale = False  # It only reads, and an older state is sufficient.
+        self.reply_lost = False  # The client was told that the only write was executed.
+        self.unexecuted: Sequence[int] = ()  # The places of the commands that are known not to have run.
         self.on_accounts = on_accounts
         self.operations: list[Operation] = []
         last: dict[bytes, Operation] = {}
@@ -201,9 +209,16 @@ class Client:
         if group.outcome is not Outcome.WAITING:
             return  # The client has closed the connection.
         assert answer.count == len(group.operations), "the answer must have one result per command"
-        if answer.refusal is not None and answer.replies:  # Its entry ended early, and the rest was refused.
+        group.unexecuted = [place for place, reply in enumerate(answer.replies) if reply is DROPPED]
+        if answer.refusal in NOT_EXECUTED:
+            group.unexecuted += range(len(answer.replies), answer.count)
+        if len(group.unexecuted) == answer.count:
+            self._end(group, Outcome.REFUSED)
+            return
+        if group.unexecuted or (answer.refusal is not None and answer.replies):  # Only a part has run.
             self._end(group, Outcome.UNKNOWN)
             return
+        group.reply_lost = answer.refusal is Refusal.REPLY_LOST
         if answer.refusal is not None:
             self._refused(group, answer.refusal)
             return

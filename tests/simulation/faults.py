@@ -44,6 +44,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "own_sizes": False,
     "churn": 0.0,
     "workers": 0,
+    "long_writes": 0.0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -127,6 +128,13 @@ class Faults:
     jumps: float  # A wall clock jumps by up to this distance.
 
     looks: float  # Share of turns after which the state is compared with other nodes'. This writes the state.
+
+    # Long commands (`long_commands.py`).
+    long_writes: float  # Share of entries in which a write counts as too long, whatever its work is.
+    long_faults: float  # Share of the steps of a long write that a fault follows.
+    long_timeout_ms: int
+    worker_us: int  # Longest time to copy the state, and to run a job.
+    worker_failures: float  # Share of workers that die or run out of memory.
 
     # Clients.
     clients: int
@@ -232,6 +240,11 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "own_sizes": True,
         "churn": later.choice((0.0, 0.0, 0.2, 0.6)),
         "workers": later.choice((0, 0, 2, 6)),
+        "long_writes": later.choice((0.0, 0.0, 0.05, 0.3)),
+        "long_faults": later.choice((0.0, 0.02, 0.1)),
+        "long_timeout_ms": later.choice((20, 30_000, 30_000)),
+        "worker_us": later.choice((5_000, 50_000, 400_000)),
+        "worker_failures": later.choice((0.0, 0.1, 0.5)),
     }
 
 

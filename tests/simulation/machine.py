@@ -1,16 +1,23 @@
 """The state machine of a simulated node, which reports what it does."""
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 import hiredis
 
+from respraft.compat import at_level
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
+from respraft.replica.state_machine import Kept, LongRun, LongWrite, TooLong, Verdict
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
 
 INTERNAL_ERROR: Final = b"internal error"
+
+DROPPED: Final = ReplyError("DROPPED", "the long write was not executed")
+"""Takes the place of the product's errors, so that clients recognise them."""
 
 
 class Batch(NamedTuple):
@@ -31,6 +38,12 @@ class WatchedMachine(KeyspaceMachine):
 
     watch_entry: Callable[[Index, int, Batch | None], None] = staticmethod(lambda *_: None)
     """Gets index, log time and writes of each applied entry."""
+    watch_long: Callable[[LongWrite, Verdict], bytes]
+    """Gets each long entry before it is applied. Returns the right reply to a write that is kept."""
+    watch_too_long: Callable[[], None] = staticmethod(lambda: None)
+    cut: Callable[[Index, int], int | None] = staticmethod(lambda *_: None)
+    """Takes index and number of writes. Returns the position of a write that counts as too long."""
+    timeout_ms: Callable[[], int] = staticmethod(lambda: 30_000)
     level = 1
     wanted = 0
     _batch: Batch | None = None
@@ -51,8 +64,17 @@ class WatchedMachine(KeyspaceMachine):
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, list[bytes]]],
     ) -> list[Reply]:
-        outcomes = super().apply(index, time_ms, commands, databases, reads)
-        replies = replies_of(outcomes)
+        cut = self.cut(index, len(commands)) if at_level(self.level).long_commands else None
+        if cut is None:
+            outcomes = super().apply(index, time_ms, commands, databases, reads)
+        else:
+            reads = [read for read in reads if read[0] <= cut]
+            outcomes = super().apply(index, time_ms, list(commands)[:cut], databases[:cut], reads)
+            if len(outcomes) == cut + len(reads) and not _ends_too_long(outcomes):
+                outcomes.append(TooLong())
+        if _ends_too_long(outcomes):
+            self.watch_too_long()
+        replies = replies_of(outcomes[:-1] if _ends_too_long(outcomes) else outcomes)
         of_reads = {writes_before + place for place, (writes_before, _, _) in enumerate(reads)}
         places = [place for place in range(len(replies)) if place not in of_reads]
         texts = encoded(replies)
@@ -64,6 +86,25 @@ class WatchedMachine(KeyspaceMachine):
             self._executor.budget.entry_left(),
         )
         return outcomes
+
+    def begin_long(self, write: LongWrite) -> LongRun:
+        return _WatchedRun(self, write, super().begin_long(write))
+
+    def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
+        self.watch_long(write, verdict)
+        assert isinstance(super().drop_long(write, verdict), ReplyError)
+        return DROPPED
+
+    def run_alone(self, write: LongWrite) -> tuple[Reply, list[Any]]:
+        """Execute a long write for the reference: without a worker, if it is within the limits."""
+        number = self._keyspace.number
+        [outcome] = super().apply(write.index, write.time_ms, [write.command], [write.database], ())
+        effects = list(self.commit({}))
+        if isinstance(outcome, TooLong):
+            self._keyspace.number = number  # The nodes have not made this try.
+            kept = super().begin_long(replace(write, meta=lambda _: {})).keep()
+            outcome, effects = kept.reply, list(kept.effects)
+        return replies_of([outcome])[0], effects
 
     def expire(self, index: int, time_ms: int) -> int:
         count = super().expire(index, time_ms)
@@ -92,6 +133,31 @@ class WatchedMachine(KeyspaceMachine):
     def _check_errors(self) -> None:
         """A script may catch an internal error, so that no reply shows it."""
         assert not self.meter.internal_errors, "a command had an internal error. `--seed` logs its traceback"
+
+
+class _WatchedRun:
+    def __init__(self, machine: WatchedMachine, write: LongWrite, run: LongRun) -> None:
+        self.timeout_ms = machine.timeout_ms()
+        self.close = run.close
+        self._machine = machine
+        self._write = write
+        self._run = run
+
+    @property
+    def state(self) -> Any:
+        return self._run.state
+
+    def keep(self) -> Kept:
+        right = self._machine.watch_long(self._write, Verdict.KEEP)
+        kept = self._run.keep()
+        kept = replace(kept, reply=replies_of([kept.reply])[0])
+        [own] = encoded([kept.reply])
+        assert own == right, f"the worker replies {own!r:.300} to {self._write.command}, not {right!r:.300}"
+        return kept
+
+
+def _ends_too_long(outcomes: Sequence[Any]) -> bool:
+    return bool(outcomes) and isinstance(outcomes[-1], TooLong)
 
 
 def as_sent(reply: Any) -> Any:

@@ -127,7 +127,7 @@ def _cut_without_a_flush() -> Sequence[Replacement]:
 
 def _sent_again_after_the_session_was_lost() -> Sequence[Replacement]:
     def installed(
-        self: Proposer, session: Session | None, now_ms: float
+        self: Proposer, session: Session | None, now_ms: float, **_: bool
     ) -> tuple[list[Answer], list[object]]:
         for batch in self._outstanding:
             batch.sequence = 0

@@ -24,7 +24,7 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.bootstrap import Objection, PeerIdentity
 from respraft.replica.conf_change import RemoveMember
 from respraft.replica.message import AdminRequest, ForwardRequest
-from respraft.replica.payload import FORM_AT, KIND_BATCH, KIND_OPEN
+from respraft.replica.payload import FORM_AT, KIND_OPEN, has_commands
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.node import SimulatedNode, World
 from tests.simulation.trace import describe
@@ -72,7 +72,7 @@ def is_request(message: ReplicaMessage) -> bool:
 def in_newer_form(request: ForwardRequest) -> ForwardRequest:
     """Return the request as a newer release might write it: its batches have an unknown form."""
     payloads = [
-        payload[:FORM_AT] + b"\xff" + payload[FORM_AT + 1 :] if payload[0] == KIND_BATCH else payload
+        payload[:FORM_AT] + b"\xff" + payload[FORM_AT + 1 :] if has_commands(payload[0]) else payload
         for payload in request.payloads
     ]
     return replace(request, payloads=payloads)

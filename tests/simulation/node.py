@@ -28,6 +28,7 @@ from respraft.replica.bootstrap import PeerIdentity
 from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
 from respraft.replica.rollback_check import nonce_of
+from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import Identity, Outcome, ReplicaMessage
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
@@ -36,6 +37,7 @@ from tests.simulation import habits, sizes
 from tests.simulation.clock import NodeClock, Schedule
 from tests.simulation.faults import Faults, changed
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log
+from tests.simulation.long_commands import LongCommands, SimulatedWorkers, Step
 from tests.simulation.machine import Batch, WatchedMachine
 from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLinks, SimulatedLoop
 from tests.simulation.room import Room
@@ -55,6 +57,7 @@ class World(Protocol):
     rng: random.Random
     faults: Faults
     switch: sizes.Switch
+    long_commands: LongCommands
     configuration: Configuration | None
     """The newest committed configuration."""
     core_type: "type[WatchedCore]"
@@ -123,6 +126,12 @@ class World(Protocol):
     def applied(self, node: "SimulatedNode", index: Index, time_ms: int, batch: Batch | None) -> None:
         """A node's state machine has applied an entry."""
 
+    def applied_long(self, node: "SimulatedNode", write: LongWrite, verdict: Verdict) -> bytes:
+        """A node is about to apply a long entry. Return the right reply to a write that is kept."""
+
+    def gave_up_state(self, node: "SimulatedNode", *, workers_failed: bool) -> None:
+        """A node waits for another node's state from now on."""
+
     def turned(self, node: "SimulatedNode", applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended, in which this many entries were applied, with these effects."""
 
@@ -173,6 +182,12 @@ class WatchedReplica(Replica):
     """A replica that reports each turn."""
 
     watch_turn: Callable[[int, Sequence[KeyEffect]], None]
+    watch_wrong_state: Callable[[bool], None]
+
+    def give_up_state(self) -> None:
+        workers_failed = self.gate.needs_snapshot
+        super().give_up_state()
+        self.watch_wrong_state(workers_failed)
 
     def finish_turn(self) -> Outcome:
         outcome = super().finish_turn()
@@ -194,6 +209,7 @@ class SimulatedNode:
     replica: "WatchedReplica"
     driver: Driver
     room: Room
+    workers: SimulatedWorkers
     states_thread: SimulatedStates
     _loop: SimulatedLoop
 
@@ -309,8 +325,10 @@ class SimulatedNode:
             self.copy = DiskCopy(log_before, mark_before, self.state_number, self._state_on_disk())
         self._watched(self.state)
         self.store = self.opened(self.state)
+        self.workers = SimulatedWorkers(self)
         self.machine = WatchedMachine(
             self.store,
+            workers=self.workers,
             lookup=lookup,
             rng=random.Random(seeds[0]),
             read_bytes_max=self.habits.read_bytes_max,
@@ -318,6 +336,10 @@ class SimulatedNode:
         )
         self.machine.want_effects(self.habits.effects)
         self.machine.watch_entry = lambda *entry: world.applied(self, *entry)
+        self.machine.watch_long = lambda *entry: world.applied_long(self, *entry)
+        self.machine.watch_too_long = lambda: world.long_commands.reached(self, Step.TOO_LONG)
+        self.machine.cut = world.long_commands.cut
+        self.machine.timeout_ms = lambda: world.faults.long_timeout_ms
         hard_state = self.log.hard_state()
         self.core = self._core(hard_state, random.Random(seeds[1]))
         self.core.watch = lambda ready: world.ready(self, ready)
@@ -333,6 +355,7 @@ class SimulatedNode:
         )
         self.up, self.paused, self.write = True, False, None
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)
+        self.replica.watch_wrong_state = lambda failed: world.gave_up_state(self, workers_failed=failed)
         self.driver = self._drive()
         world.say(f"n{self.id} boots, life {self.lives}: {hard_state} last {self.core.last_index}")
         if world.faults.own_sizes:

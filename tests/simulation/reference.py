@@ -6,7 +6,7 @@ the paths that run several commands at once.
 """
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from respraft.commands.registry import lookup
@@ -14,10 +14,11 @@ from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import PLACE_BITS
 from respraft.keyspace.record import META
 from respraft.raft.message import Index
+from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.storage.state_memory import MemoryStateStore
 from tests.simulation import churn, sizes
 from tests.simulation.habits import EVERY_EFFECT
-from tests.simulation.machine import Batch, WatchedMachine
+from tests.simulation.machine import Batch, WatchedMachine, encoded
 from tests.simulation.node import SimulatedNode
 
 PROBED: Final = 0.3
@@ -40,14 +41,24 @@ class _Store(MemoryStateStore):
 
 
 class Reference:
-    def __init__(self, seed: int, switch: sizes.Switch, *, probes: bool) -> None:
-        """Begin with an empty state. `probes`: the run has values of all types, so reads are compared."""
+    def __init__(
+        self, seed: int, switch: sizes.Switch, cut: Callable[[Index, int], int | None], *, probes: bool
+    ) -> None:
+        """Begin with an empty state.
+
+        Args:
+            seed: Of the run.
+            switch: Sets the sizes.
+            cut: See `WatchedMachine.cut`.
+            probes: The run has values of all types, so reads are compared.
+        """
         self._rng = random.Random(f"reference {seed}")
         self._switch = switch
         self._probes = probes
         self._store = _Store()
         self._machine = WatchedMachine(self._store, lookup=lookup, rng=random.Random(0))
         self._machine.want_effects(EVERY_EFFECT)
+        self._machine.cut = cut
         self._entries = [_Entry(None, [], {}, [], [])]
         self._batch: Batch | None = None
         self._machine.watch_entry = lambda _index, _time_ms, batch: setattr(self, "_batch", batch)
@@ -74,6 +85,23 @@ class Reference:
         if known is not None and batch is not None:
             what = f"work and bytes left after {[command[0] for command in batch.commands]}"
             assert batch.charges == known.charges, _differs(node, what, index, batch.charges, known.charges)
+
+    def applied_long(self, write: LongWrite, verdict: Verdict) -> Batch:
+        """A node applies a long entry. Return its write, which has no reply if it is dropped."""
+        if write.index > self.index:
+            assert write.index == self.index + 1, f"no node has applied the entry before {write.index}"
+            values, effects = [], []
+            if verdict is Verdict.KEEP:
+                self._switch.enter(sizes.USUAL)
+                reply, effects = self._machine.run_alone(write)
+                self._machine.flush()
+                self._switch.leave()
+                values = [reply]
+            batch = Batch([write.command], [write.database], encoded(values), values, (0, 0))
+            self._entries.append(_Entry(batch, effects, self._store.rows().copy(), [], []))
+        batch = self._entries[write.index].batch
+        assert batch is not None, f"entry {write.index}: only some nodes run its command"
+        return batch
 
     def reported(self, node: SimulatedNode, indexes: range, effects: Sequence[KeyEffect]) -> None:
         """A node has applied these entries. It must report the effects that it wants, in the log's order."""

@@ -45,6 +45,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
 from respraft.replica.answer import Answer
+from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocking import CHECK_S, Request
 from respraft.storage import state_batches
@@ -61,6 +62,7 @@ from tests.simulation.client import (
     Outcome,
 )
 from tests.simulation.clock import NodeClock, Schedule
+from tests.simulation.long_commands import LongCommands, Step
 from tests.simulation.machine import Batch, as_sent
 from tests.simulation.network import Network
 from tests.simulation.node import SimulatedNode, WatchedCore
@@ -101,6 +103,8 @@ class Result:
     lives: int = 0
     installs: int = 0  # Installed snapshots.
     changes: int = 0  # Committed configurations.
+    verdicts: list[Verdict] = field(default_factory=list)  # Of the long writes.
+    long_faults: set[tuple[Step, str]] = field(default_factory=set)  # The faults during them.
 
     @property
     def passed(self) -> bool:
@@ -165,6 +169,7 @@ class Simulation:
         self.sizes = sizes.Sizes(table, random.Random(f"sizes {seed}") if self.faults.own_sizes else None)
         self._has_all_types = bool(self.faults.all_types or self.faults.churn)
         self.reference: Reference
+        self.long_commands = LongCommands(self)
 
         self.election_safety = checkers.ElectionSafety()
         self.log_matching = checkers.LogMatching()
@@ -225,6 +230,8 @@ class Simulation:
         result.commands = self._commands
         result.installs = self.installs
         result.changes = self.changes
+        result.verdicts = list(self.long_commands.verdicts.values())
+        result.long_faults = set(self.long_commands.struck)
         result.entries = len(self.state_machine_safety.entries)
         result.terms = len(self.election_safety.leader_by_term)
         result.lives = sum(node.lives for node in self.nodes.values())
@@ -234,7 +241,7 @@ class Simulation:
 
     def _run(self) -> None:
         self.say(f"{self.faults} {self.sizes}")
-        self.reference = Reference(self.seed, self.switch, probes=self._has_all_types)
+        self.reference = Reference(self.seed, self.switch, self.long_commands.cut, probes=self._has_all_types)
         for node in self.nodes.values():
             self.chaos.boot(node)
         for client in (*self.clients, *self.workers):
@@ -242,6 +249,7 @@ class Simulation:
         if self.rng.random() < 0.7:
             self._pass_ms(300)
         self.chaos.start()
+        self.long_commands.strikes = True
         self._pass_ms(self._ticks * TICK_MS)
 
         self.say("faults stop")
@@ -251,6 +259,7 @@ class Simulation:
         )  # For messages and writes in progress.
         self.faults = calm(self.faults)
         self.chaos.stop()
+        self.long_commands.strikes = False
         settle_ms = ELECTION_TIMEOUTS * self.faults.raft.election_timeout_ms
         answer_ms = settle_ms + self.faults.park_ms + self.faults.request_timeout_ms
         self._pass_ms(slowest_us / 1000 + self.faults.raft.election_timeout_ms)
@@ -385,6 +394,7 @@ class Simulation:
 
     def _check_state(self, node: SimulatedNode) -> None:
         """Check a node's state at the end. Its counters must contain the number of applied increments."""
+        assert not node.workers.open, f"n{node.id} has not ended a worker"
         node.machine.check_tally()
         self.compare(node)
         self.revisions_are_unique.observe(node)
@@ -558,6 +568,7 @@ class Simulation:
             self.log_time.leads(entry.term, max(known), self.schedule.now_us)
         self.log_time.appended(entry, node.observed_us)
         self.configurations.appended(entry)
+        self.long_commands.appended(node, entry)
         if entry.kind == KIND_CONFIGURATION:
             self.durability.promoted(Configuration.decode(entry.payload))
 
@@ -583,13 +594,29 @@ class Simulation:
         is_new = index > self.reference.index
         self.reference.applied(node, index, time_ms, batch)
         if is_new:
-            self.exactly_once.executed(index, None if batch is None else len(batch.replies))
-            if batch is not None and queues.DATABASE in batch.databases:
-                for command, database, reply in zip(
-                    batch.commands, batch.databases, batch.values, strict=False
-                ):
-                    if database == queues.DATABASE:
-                        self.queues.executed(index, tuple(command), as_sent(reply))
+            self._executed(index, batch)
+
+    def applied_long(self, node: SimulatedNode, write: LongWrite, verdict: Verdict) -> bytes:
+        """A node is about to apply a long entry. Return the right reply to a write that is kept."""
+        node.say(f"applies the long entry {write.index}: {verdict.name}")
+        self.long_commands.applies(node, write.index, verdict)
+        is_new = write.index > self.reference.index
+        batch = self.reference.applied_long(write, verdict)
+        if is_new:
+            self._executed(write.index, batch)
+        return b"".join(batch.replies)
+
+    def _executed(self, index: Index, batch: Batch | None) -> None:
+        """The first node has applied an entry."""
+        self.exactly_once.executed(index, None if batch is None else len(batch.replies))
+        if batch is not None and queues.DATABASE in batch.databases:
+            for command, database, reply in zip(batch.commands, batch.databases, batch.values, strict=False):
+                if database == queues.DATABASE:
+                    self.queues.executed(index, tuple(command), as_sent(reply))
+
+    def gave_up_state(self, node: SimulatedNode, *, workers_failed: bool) -> None:
+        """A node waits for another node's state from now on."""
+        self.chaos.bring_state(node, workers_failed=workers_failed)
 
     def turned(self, node: SimulatedNode, applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended. Compare the state only sometimes, because this writes all gathered changes."""

@@ -16,7 +16,7 @@ from respraft.replica.answer import Refusal
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from tests.simulation import queues
-from tests.simulation.machine import as_sent, encoded
+from tests.simulation.machine import DROPPED, as_sent, encoded
 from tests.simulation.node import SimulatedNode, World
 from tests.simulation.queues import Call, Command, Error, Queues
 
@@ -27,7 +27,10 @@ HEAPS: Final = (b"heap1", b"heap2")
 STREAM: Final = b"stream"
 
 _UNKNOWN: Final = (Error(Refusal.REPLY_LOST.name), Error(Refusal.OUTCOME_UNKNOWN.name))
-_NOT_EXECUTED: Final = tuple(Error(each.name) for each in Refusal if Error(each.name) not in _UNKNOWN)
+_NOT_EXECUTED: Final = (
+    Error(DROPPED.code),
+    *(Error(each.name) for each in Refusal if Error(each.name) not in _UNKNOWN),
+)
 
 _NEW_GROUP: Final = (b"XGROUP", b"CREATE", STREAM, b"g", b"$", b"MKSTREAM")
 
