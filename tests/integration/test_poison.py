@@ -75,6 +75,22 @@ def send(cluster, node_id, *commands, transaction=False, db=0):
             pipeline.execute()
 
 
+def supervise(cluster):
+    """Restart stuck nodes until each has stopped once. Return the last log line of each stop.
+
+    One node may not know of the commit, and needs a quorum to learn of it. It never does if the others have
+    stored the commit index, and so stop at each start. Then this gives up after some restarts.
+    """
+    lines, unstopped = [], set(cluster.nodes)
+    while unstopped and (len(unstopped) > 1 or len(lines) < 8):
+        for node_id in eventually(lambda: cluster.others(*cluster.living())):
+            assert cluster.wait(node_id) == EXIT_STUCK
+            lines.append(last_line(cluster, node_id))
+            unstopped.discard(node_id)
+            cluster.launch(node_id)
+    return lines
+
+
 @pytest.mark.parametrize("through", ["leader", "follower"])
 def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
     cluster = start(3)
@@ -84,17 +100,11 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
         client.incr("counter")
     origin = leader if through == "leader" else cluster.others(leader)[0]
     send(cluster, origin, ("INCR", "counter"), ("APPEND", "deadlock", "x"))
-    eventually(lambda: len(cluster.living()) <= 1)
-    if cluster.living():  # It may not know of the commit. A supervisor would restart the others.
-        for node_id in cluster.others(*cluster.living()):
-            assert cluster.wait(node_id) == EXIT_STUCK
-            cluster.launch(node_id)
-    for node_id in cluster.nodes:
-        assert cluster.wait(node_id) == EXIT_STUCK
-        line = last_line(cluster, node_id)
-        assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
+    lines = supervise(cluster)
     cluster.close()
-    arguments = advised(line)
+    for line in lines:
+        assert re.search(r"CRITICAL .* log entry \d+ of term \d+, in the command APPEND", line)
+    [arguments] = {tuple(advised(line)) for line in lines}
 
     for node_id in cluster.nodes:
         done = skip(cluster, node_id, *arguments, "--yes")

@@ -42,6 +42,8 @@ from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import Command, Effect
 from respraft.replica.status import Identity, ReplicaMessage
 from respraft.storage.state_memory import MemoryStateStore
+from respraft.worker.inline import InlineWorkers
+from respraft.worker.interface import TaskState
 from tests.simulation.log_disk import DiskLog, LogDisk, open_disk_log
 
 WALL_MS = 1_700_000_000_000
@@ -55,6 +57,21 @@ class Sent:
     sender: NodeId
     incarnation: int
     message: ReplicaMessage
+
+
+class HeldWorkers(InlineWorkers):
+    """A long write stays in the state that the test gives to its task."""
+
+    def __init__(self):
+        self.tasks = []  # Those that are not closed.
+        self.started = 0
+
+    def start_write(self, store, job):
+        task = super().start_write(store, job)
+        task.state, task.close = TaskState.PREPARING, lambda: self.tasks.remove(task)
+        self.tasks.append(task)
+        self.started += 1
+        return task
 
 
 @dataclass
@@ -84,6 +101,7 @@ class Node:
     replica: Replica = field(init=False)
     core: RaftNode = field(init=False)
     machine: KeyspaceMachine = field(init=False)
+    workers: HeldWorkers = field(init=False)
 
     @property
     def state(self) -> MemoryStateStore:
@@ -109,6 +127,7 @@ class Cluster:
         form: bool = True,
         raft: RaftConfig | None = None,
         incarnations: int = 100,
+        level: int = 1,
     ) -> None:
         """Create the nodes. Node n has the incarnation `incarnations` + n, which differs between clusters."""
         self.raft = raft or RaftConfig()
@@ -127,6 +146,7 @@ class Cluster:
             member.id: self._new_node(member.id, incarnations + member.id) for member in self.members
         }
         for node in self.nodes.values():
+            node.level = level
             self.boot(node)
         if form:
             self.form()
@@ -160,7 +180,8 @@ class Cluster:
         node.log = open_disk_log(node.disk, node.id, "test", incarnation=node.incarnation)
         number = node.log.state_number()
         node.states = {number: node.states[number]}
-        node.machine = KeyspaceMachine(node.state, lookup=lookup)
+        node.workers = HeldWorkers()
+        node.machine = KeyspaceMachine(node.state, lookup=lookup, workers=node.workers)
         node.machine.want_effects(ALL_EFFECTS)
         applied_index = load_applied(node.machine)[0]
         configuration = node.machine.meta(META_CONFIGURATION)

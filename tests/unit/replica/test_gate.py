@@ -1,0 +1,158 @@
+"""Long writes: the gate, the verdict, and what other clients notice. The tests decide when workers end."""
+
+import pytest
+
+from respraft.compat import FEATURE_LEVEL
+from respraft.config import ClientConfig, RaftConfig
+from respraft.replica.answer import Refusal
+from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN
+from respraft.replica.message import ForwardRequest, WorkerReport
+from respraft.replica.state_machine import Verdict
+from respraft.resp.replies import OK
+from respraft.worker.interface import TaskState
+from tests.unit.replica.cluster import Cluster
+
+LONG = [b"EVAL", b"redis.call('INCR', 'n') for i = 1, 1200000 do end return redis.call('INCR', 'n')", b"0"]
+PATIENCE_MS = ClientConfig(listen="127.0.0.1:1").request_timeout_ms
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster(level=FEATURE_LEVEL, raft=RaftConfig(keep_entries=0, keep_bytes=0))
+    cluster.until(lambda: all(node.replica.status().level == FEATURE_LEVEL for node in cluster.live()))
+    return cluster
+
+
+def begin(cluster, node, commands=(LONG,)):
+    """Send a long write as the client "long", and let all workers run."""
+    cluster.submit(node.id, "long", commands)
+    cluster.until(lambda: all(each.workers.tasks for each in cluster.live()))
+    become(cluster, TaskState.RUNNING)
+
+
+def become(cluster, state, *nodes):
+    for node in nodes or cluster.live():
+        node.workers.tasks[-1].state = state
+    cluster.advance(30)
+
+
+def values(cluster):
+    return [cluster.ask(node.id, "GET n")[0] for node in cluster.live()]
+
+
+def test_reads_see_the_old_state_until_the_write_is_kept(cluster):
+    follower = cluster.followers()[0]
+    begin(cluster, follower, ["SET n 10", "GET n", LONG, "GET n", "INCR n"])
+    assert values(cluster) == [b"10"] * 3
+    become(cluster, TaskState.DONE)
+    assert follower.replies("long") == [OK, b"10", 12, b"12", 13]
+    assert values(cluster) == [b"13"] * 3
+    assert len({node.machine.digest() for node in cluster.live()}) == 1
+    assert not any(node.workers.tasks for node in cluster.live())
+
+
+def test_other_writes_wait_and_are_refused_as_not_executed(cluster):
+    follower = cluster.followers()[0]
+    begin(cluster, follower)
+    for node in cluster.live():
+        cluster.submit(node.id, "early", ["INCR n"])
+    cluster.advance(PATIENCE_MS - 100)
+    assert not any(node.replies("early") for node in cluster.live())
+    cluster.submit(follower.id, "late", ["INCR n"])
+    cluster.advance(200)
+    assert [node.replies("early") for node in cluster.live()] == [[Refusal.LONG_WRITE]] * 3
+    become(cluster, TaskState.DONE)
+    assert (follower.replies("long"), follower.replies("late")) == ([2], [3])
+
+
+def test_a_write_that_is_in_the_log_behind_the_long_one_does_not_time_out(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest)
+    cluster.submit(follower.id, "behind", ["INCR n"])
+    begin(cluster, leader)
+    cluster.lose = lambda _sent: False
+    cluster.advance(2 * PATIENCE_MS)
+    become(cluster, TaskState.DONE)
+    assert (leader.replies("long"), follower.replies("behind")) == ([2], [3])
+
+
+def test_the_leader_waits_for_the_workers_of_followers_but_not_for_ever(cluster):
+    leader, (fast, slow) = cluster.leader(), cluster.followers()
+    begin(cluster, leader)
+    become(cluster, TaskState.DONE, leader, fast)
+    assert not leader.replies("long") and values(cluster) == [None] * 3
+    cluster.advance(FOLLOWERS_MS_MIN)
+    assert leader.replies("long") == [2]
+    cluster.submit(slow.id, "reader", ["GET n"])
+    cluster.advance(100)
+    assert not slow.replies("reader")
+    become(cluster, TaskState.DONE, slow)
+    assert slow.replies("reader") == [b"2"]
+
+
+def test_the_time_limit_begins_when_the_worker_runs(cluster):
+    leader = cluster.leader()
+    assert cluster.ask(leader.id, "CONFIG SET long-command-timeout 300") == [OK]
+    cluster.submit(leader.id, "long", [LONG])
+    cluster.advance(1000)
+    become(cluster, TaskState.RUNNING)
+    cluster.advance(200)
+    assert not leader.replies("long")
+    cluster.advance(200)
+    assert "long-command-timeout" in leader.replies("long")[0].text
+    assert values(cluster) == [None] * 3
+
+
+def test_a_kill_through_a_follower_is_repeated_and_survives_a_change_of_leader(cluster):
+    leader, (follower, killer) = cluster.leader(), cluster.followers()
+    begin(cluster, follower)
+    cluster.lose = lambda sent: isinstance(sent.message, WorkerReport)
+    assert killer.replica.kill_long_write("killer")
+    cluster.advance(200)
+    cluster.lose = lambda _sent: False
+    cluster.crash(leader.id)
+    cluster.until(lambda: killer.replies("killer") and follower.replies("long"))
+    assert killer.replies("killer") == [Verdict.KILLED]
+    assert "killed" in follower.replies("long")[0].text
+    assert values(cluster) == [None] * 2
+    assert not killer.replica.kill_long_write("too late")
+
+
+def test_a_node_that_replays_a_dropped_write_does_not_begin_it(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    begin(cluster, leader)
+    become(cluster, TaskState.DIED, leader)
+    assert "worker" in leader.replies("long")[0].text
+    cluster.ask(leader.id, "SET n 1")
+    cluster.ask(leader.id, "SET n 2")  # The follower's log now knows that the verdict is committed.
+    cluster.crash(follower.id)
+    cluster.restart(follower.id)
+    cluster.advance(100)
+    assert values(cluster) == [b"2"] * 3 and follower.workers.started == 0
+
+
+def test_a_follower_whose_workers_fail_gets_a_snapshot(cluster):
+    leader, (other, poor) = cluster.leader(), cluster.followers()
+    begin(cluster, poor)
+    become(cluster, TaskState.OUT_OF_MEMORY, poor)
+    become(cluster, TaskState.DONE, leader, other)
+    for _ in range(ATTEMPTS_MAX - 1):
+        assert not poor.replica.status().state_is_wrong
+        become(cluster, TaskState.OUT_OF_MEMORY, poor)
+    assert poor.replica.status().state_is_wrong
+    assert cluster.install(poor, cluster.take_snapshot(leader, poor.id))
+    cluster.advance(30)
+    assert poor.replies("long") == [Refusal.REPLY_LOST]
+    assert values(cluster) == [b"2"] * 3
+
+
+def test_a_snapshot_does_not_claim_that_a_dropped_write_was_executed(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    begin(cluster, follower)
+    cluster.lose = lambda sent: sent.to == follower.id
+    become(cluster, TaskState.OUT_OF_MEMORY, leader)
+    assert cluster.install(follower, cluster.take_snapshot(leader, follower.id))
+    cluster.lose = lambda _sent: False
+    cluster.advance(200)
+    assert follower.replies("long") == [Refusal.OUTCOME_UNKNOWN]
+    assert values(cluster) == [None] * 3 and not follower.workers.tasks
