@@ -83,6 +83,8 @@ class Compat:
         loading a library."""
         self.orders_object_keys: Final = level >= 3
         """A script can iterate over a table that has tables or functions as keys."""
+        self.bulk_codecs: Final = level >= 3
+        """cjson and cmsgpack charge by value and by byte, not by instruction (`lua/sandbox/bulk.lua`)."""
         self.fingerprints: Final = level >= 3
         """The state contains a fingerprint (`replica/fingerprints.py`)."""
         self.long_commands: Final = level >= 3

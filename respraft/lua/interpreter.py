@@ -263,7 +263,7 @@ class _Runner:
         self.scripts: dict[bytes, Script] = {}
         self._compiled: tuple[dict[bytes, Any], dict[bytes, Any]] = {}, {}
         """Scripts and libraries, by their texts."""
-        self.state = State(limits.first_try_bytes, keys)
+        self.state = State(limits.first_try_bytes, keys, is_first_try=True)
         self._fresh: State | None = None
         """The new state that runs a script again, because it needs more memory."""
         self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
@@ -381,7 +381,7 @@ class _Runner:
         """Take a new Lua state."""
         self.scripts, self._compiled = {}, ({}, {})
         self.state.close()
-        self.state = State(self._limits.first_try_bytes, self._keys)
+        self.state = State(self._limits.first_try_bytes, self._keys, is_first_try=True)
         self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
 

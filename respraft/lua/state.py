@@ -18,6 +18,7 @@ from lupa import lua51
 
 from respraft.compat import CURRENT, Compat
 from respraft.lua.bytecode import TooComplex, limit_instructions, strip
+from respraft.lua.documents import Documents
 from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
 from respraft.lua.strings import Strings
@@ -36,6 +37,7 @@ FILES: Final = (
     "patterns",
     "coroutines",
     "redis",
+    "bulk",
     "environment",
     "functions",
     "run",
@@ -127,12 +129,13 @@ class OutOfMemoryLate(OutOfMemory):
 class State:
     """A Lua state that runs scripts, one after the other. `close` it at the end."""
 
-    def __init__(self, bytes_max: int, keys: bytes = PLAIN_KEYS) -> None:
+    def __init__(self, bytes_max: int, keys: bytes = PLAIN_KEYS, *, is_first_try: bool = False) -> None:
         """Make a new state.
 
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
             keys: PLAIN_KEYS, STAND_INS or ADDRESSES.
+            is_first_try: Whether a run that lacks memory begins again in a state with more.
         """
         self.has_overflowed = False
         """A stack has overflowed. Lua then allows deeper calls than a new state, so this one must go."""
@@ -149,6 +152,7 @@ class State:
         """The beginning of a long result, or the arguments of a long command."""
         self._protocol = 2
         self._strings = Strings()
+        self._documents = Documents(self._strings, self._fits, self._takes, is_first_try=is_first_try)
         self._work = self._seed = 0  # Of the present run.
         self._work_of_commands = 0  # That Lua has not counted yet.
         self._runtime: Any = lua51.LuaRuntime(
@@ -178,6 +182,10 @@ class State:
             b"collect": self._guarded(self._collect_parts, None),
             b"limit_instructions": self._guarded(self._limit_instructions, (b"host", b"stop")),
             b"weigh_strings": self._guarded(self._weigh_strings, (0, 1)),
+            b"weigh_batch": self._guarded(self._documents.weigh, _HOST_FAILED),
+            b"expect_document": self._guarded(self._documents.expect, _HOST_FAILED),
+            b"unescape": self._guarded(self._documents.unescape, _HOST_FAILED),
+            b"write": self._guarded(self._documents.write, _HOST_FAILED),
             b"bound_pattern": self._guarded(bound, (0, 0)),
             b"has_room": self._guarded(self._has_room, False),
             b"note_overflow": self._note_overflow,
@@ -198,7 +206,9 @@ class State:
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":
-                core[b"libraries"] = install(runtime, core[b"charge"], core[b"made"], core[b"object_keys"])
+                core[b"libraries"] = install(
+                    runtime, core[b"charge"], core[b"made"], core[b"object_keys"], core[b"bulk"]
+                )
             if name != "stand_ins" or self._keys == STAND_INS:
                 load(_compiled_files()[name])(core)
         _set_switches(core, self._compat)
@@ -302,6 +312,7 @@ class State:
             self._set_limit(0)
         if self._strings.used:
             self._strings.clear()
+            self._documents.clear()
         if len(result) == SIMPLE and self._failure is None and not self._parts and not self.lacks_memory:
             return result
         return self._end(result)
@@ -491,11 +502,15 @@ class State:
 
 
 _NO_MEMORY: Final = b"memory", b"stop"
+_HOST_FAILED: Final = b"host", b"stop"
 
 
 def _set_switches(core: Any, compat: Compat) -> None:
     core[b"set_switches"](
-        compat.scripts_share_work, compat.charges_script_overhead, compat.orders_object_keys
+        compat.scripts_share_work,
+        compat.charges_script_overhead,
+        compat.orders_object_keys,
+        compat.bulk_codecs,
     )
 
 

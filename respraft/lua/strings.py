@@ -35,6 +35,12 @@ TOO_MANY_UNITS: Final = 1 << 40
 _PLACES: Final = 0xFFF
 """Bits of a hash that give its place in a table with 4096 places, and with less."""
 
+_MANY_PLACES: Final = 0x3FFFF
+FREE_SAMPLES: Final = 2
+SAMPLE_UNITS: Final = 500
+"""A sample of a bulk codec stands for about 200 strings. So many samples may have the same of many places.
+Each further one costs so many units."""
+
 COMPARED_PER_UNIT: Final = 4
 """Colliding strings that cost as much as one instruction."""
 
@@ -59,11 +65,12 @@ class Strings:
         self._alike: Counter[tuple[int, bytes]] = Counter()
         self._samples: set[bytes] = set()  # Short strings that were looked at.
         self._places: Counter[int] = Counter()  # Where Lua's hash table has them.
+        self._chains: dict[int, set[bytes]] = {}  # Samples of bulk codecs, by their places.
 
     def clear(self) -> None:
         """Begin the next run."""
         self.used = False
-        for each in (self._seen, self._alike, self._samples, self._places):
+        for each in (self._seen, self._alike, self._samples, self._places, self._chains):
             each.clear()
 
     def weigh(self, texts: list[bytes], seed: int) -> tuple[int, int]:
@@ -79,6 +86,25 @@ class Strings:
             first = (seed ^ seed >> 20) % step
             if self._collide(texts[first::step]):
                 return TOO_MANY_UNITS, 1
+        return self.weigh_long(texts)
+
+    def weigh_all(self, texts: list[bytes]) -> tuple[int, int]:
+        """Do the same for the strings of a bulk codec. The short ones are samples already.
+
+        A codec makes so many strings that even a small share of colliding ones takes long. So each sample
+        pays for the others that have its place in a large hash table.
+        """
+        units, price = self.weigh_long(texts)
+        for text in texts:
+            if len(text) < LONG_BYTES:
+                chain = self._chains.setdefault(hash_short(text) & _MANY_PLACES, set())
+                chain.add(text)
+                units += max(0, len(chain) - FREE_SAMPLES) * SAMPLE_UNITS
+        return (TOO_MANY_UNITS, 1) if self._collide(texts) else (units, price)
+
+    def weigh_long(self, texts: list[bytes]) -> tuple[int, int]:
+        """Do the same for the long strings alone."""
+        self.used = True
         units, price = 0, 1
         for text in texts:
             if len(text) < LONG_BYTES:
@@ -99,9 +125,12 @@ class Strings:
         new = {text for text in samples if len(text) < LONG_BYTES} - self._samples
         self._samples |= new
         places = self._places
-        places.update([hash_short(text) & _PLACES for text in new])
-        most = max(places.values(), default=0)
-        return most > UNIFORM_MAX and most * UNIFORM_SHARE > places.total()
+        most = 0  # Other places than those of the new samples have passed before, when there were fewer.
+        for text in new:
+            place = hash_short(text) & _PLACES
+            places[place] += 1
+            most = max(most, places[place])
+        return most > UNIFORM_MAX and most * UNIFORM_SHARE > len(self._samples)
 
 
 def hash_short(text: bytes) -> int:

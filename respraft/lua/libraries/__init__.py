@@ -1,7 +1,11 @@
 """The Lua libraries that Redis offers to scripts: bit, cjson, cmsgpack and struct.
 
-They are written in Lua. So the limits of a Lua state hold for them too, and they have no way to Python. No
-Python package decides what they return or cost, so both are the same on every node.
+They are written in Lua. So the limits of a Lua state hold for them too. No Python package decides what they
+return or cost, so both are the same on every node.
+
+JSON and MessagePack have two codecs each. The general ones know every case and every error, and each of their
+instructions counts. The bulk codecs (`*_bulk.lua`) take well-formed input from a small size on, and leave
+the rest to them.
 """
 
 from functools import cache
@@ -15,7 +19,9 @@ CHUNK_NAME: Final = "@respraft/libraries/%s.lua"
 """How Lua names a file. `arguments.lua` finds the frames of the libraries by this name."""
 
 
-def install(runtime: lua51.LuaRuntime, charge: Any, made: Any, object_keys: Any = None) -> Any:
+def install(
+    runtime: lua51.LuaRuntime, charge: Any, made: Any, object_keys: Any = None, bulk: Any = None
+) -> Any:
     """Load the libraries into a new Lua state. Return a table with them, and with `reset`.
 
     Call `reset` before each script, because a script can change the settings of cjson.
@@ -27,10 +33,11 @@ def install(runtime: lua51.LuaRuntime, charge: Any, made: Any, object_keys: Any 
         object_keys: A Lua table. Its function `stop` is called at a key of MessagePack that may be a table.
             Or its function `stand_in` returns what to use in place of such a key. With `are_ordered`, tables
             with such keys can be packed.
+        bulk: The table of `lua/sandbox/bulk.lua`. With it, the result has the function `use_bulk_codecs`.
     """
     files = _compiled_files()
     load = runtime.execute(b"return loadstring(...)", files[b"libraries"])
-    return load(runtime.table_from(files), charge, made, object_keys or runtime.table())
+    return load(runtime.table_from(files), charge, made, object_keys or runtime.table(), bulk)
 
 
 @cache

@@ -117,6 +117,9 @@ local cjson, settings = new_library()
 
 return {
     library = cjson,
+    use = function(encoder, decoder)
+        encode, decode = encoder, decoder
+    end,
     reset = function()
         if settings.changed then
             restore(settings)

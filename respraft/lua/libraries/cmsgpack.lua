@@ -2,7 +2,7 @@
 
 local require, _, made = ...
 local arguments = require('arguments')
-local append = require('msgpack_encode')
+local append = require('msgpack_encode').append
 local read_value = require('msgpack_decode')
 local as_integer, as_string = arguments.as_integer, arguments.as_string
 local argument_error, fail, RESULTS_MAX = arguments.argument_error, arguments.fail, arguments.RESULTS_MAX
@@ -70,4 +70,9 @@ library._VERSION = 'lua-cmsgpack 0.4.0'
 library._COPYRIGHT = 'Copyright (C) 2012, Salvatore Sanfilippo'
 library._DESCRIPTION = 'MessagePack C implementation for Lua'
 
-return library
+return {
+    library = library,
+    use = function(encoder, decoder)
+        append, read_value = encoder, decoder
+    end,
+}

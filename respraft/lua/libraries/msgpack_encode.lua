@@ -104,4 +104,10 @@ local function append(pieces, count, value, depth)
     return count
 end
 
-return append
+return {
+    append = append,
+    number = encode_number,
+    string_header = string_header,
+    table_header = table_header,
+    DEPTH_MAX = DEPTH_MAX,
+}

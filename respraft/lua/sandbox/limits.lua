@@ -280,12 +280,33 @@ end
 
 core.charge, core.stop = charge, stop
 
+-- For `bulk.lua`, which works without the hook.
+
+core.tick = tick
+
+-- Charge for work with tables, which odd keys make slow.
+function core.charge_priced(units)
+  charge(units * (1 + odd_keys / ODD_KEYS_PER_PRICE))
+end
+
+-- Return a number that nobody can know before the run.
+function core.draw()
+  drawn = drawn * 16807 % PRIME
+  return drawn
+end
+
+-- Return what it costs to go over the empty places of all tables.
+function core.deleted_units()
+  return deleted / DELETED_PER_UNIT
+end
+
 -- Functions that exchange code when the feature level changes. A test in that code would be one more instruction.
 core.switches = {}
 
 -- `compat.py` explains the switches.
-function core.set_switches(shares_work, charges_overhead, orders_object_keys)
+function core.set_switches(shares_work, charges_overhead, orders_object_keys, has_bulk_codecs)
   core.shares_work, core.unordered_keys = shares_work, not orders_object_keys
   core.charges_overhead, core.ticks_are_free = charges_overhead, not charges_overhead
+  core.has_bulk_codecs = has_bulk_codecs
   for index = 1, #core.switches do core.switches[index]() end
 end

@@ -166,6 +166,14 @@ def test_strings_that_collide_in_the_hash_table_of_lua_stop_the_script() -> None
     assert run(INTERPRETER, cut, arguments=[b"x%07d" * 2000 % tuple(range(2000))]) == b"all"
 
 
+def test_colliding_strings_in_a_document_stop_the_script() -> None:
+    colliding = [text for text in _colliding(8000) if text[0] not in b'\0"\\']
+    packed = b"\xdc" + len(colliding).to_bytes(2) + b"".join(b"\xa8" + text for text in colliding)
+    for function, text in (("cmsgpack.unpack", packed), ("cjson.decode", b'["%b"]' % b'","'.join(colliding))):
+        with pytest.raises(ReplyError, match="too much work"):
+            run(INTERPRETER, f"{function}(ARGV[1])", arguments=[text])
+
+
 def test_many_equal_strings_do_not_collide() -> None:
     assert run(INTERPRETER, "return #ARGV", arguments=[b"pending"] * 5000) == 5000
     assert run(INTERPRETER, "for i = 1, 20000 do local s = 'pend' .. 'ing' end return 1") == 1
