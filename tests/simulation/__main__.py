@@ -15,6 +15,7 @@ from tests.conformance.simulation import RecordedSimulation
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
+from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
 from tests.simulation.simulation import TICKS, Result, Simulation, run_seed
@@ -24,7 +25,9 @@ EVENTS_OF_A_FAILURE: Final = 40
 """How many events are printed for each failed seed, if many seeds run. The printed command shows all of
 them."""
 FAILURES_SHOWN: Final = 3
-ALL_MUTATIONS: Final = MUTATIONS + STATE_MUTATIONS + REQUEST_MUTATIONS + COMMAND_MUTATIONS + LOCAL_MUTATIONS
+ALL_MUTATIONS: Final = (
+    MUTATIONS + STATE_MUTATIONS + REQUEST_MUTATIONS + COMMAND_MUTATIONS + LOCAL_MUTATIONS + LONG_MUTATIONS
+)
 
 
 def main() -> int:

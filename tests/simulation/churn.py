@@ -33,8 +33,8 @@ end
 """
 """Runs the commands in ARGV. Each has the number of its arguments in front."""
 
-_TOO_MUCH: Final = ((b"SADD", b"set", b"1"), (b"SRANDMEMBER", b"set", b"-1000000"))
-"""These commands reach the limit for work at once. So their transaction or script is undone."""
+_TOO_MUCH: Final = ((b"SADD", b"set", b"1"), (b"SRANDMEMBER", b"set", b"-500"))
+"""These commands reach a low limit for work at once. So their transaction or script is undone."""
 
 _ENDINGS: Final = (
     b"return replies",

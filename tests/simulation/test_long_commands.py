@@ -1,0 +1,24 @@
+"""The simulator meets each fault at each step of a long write, and each verdict."""
+
+from itertools import product
+
+import pytest
+
+from respraft.replica.state_machine import Verdict
+from tests.simulation.long_commands import FAULTS, Step
+from tests.simulation.mutations_long import LONG
+from tests.simulation.simulation import run_seed
+
+
+@pytest.mark.slow
+def test_each_fault_at_each_step_passes_all_checks():
+    faults, verdicts = set(product(Step, FAULTS)), set(Verdict)
+    for seed in range(40):
+        overrides = {**LONG, "long_faults": 0.3, "long_timeout_ms": (30_000, 20)[seed % 2]}
+        result = run_seed(seed, overrides=overrides)
+        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
+        faults -= result.long_faults
+        verdicts -= set(result.verdicts)
+        if not faults and not verdicts:
+            return
+    pytest.fail(f"never seen: {faults | verdicts}")
