@@ -62,6 +62,10 @@ ENTRY_READ_WORK_MAX: Final = 20 * WRITE_WORK_MAX
 """What the scripts among these reads may compute, in elements: 4 s on one node at worst. A batch of 4,096
 scripts may spend 5,000 instructions on each."""
 
+SPARE_READ_BYTES: Final = 256 << 10
+"""When the reads of an entry have used up their budget, those of each further client may look at so many
+bytes. All of them together may look at `ENTRY_READ_BYTES_MAX` once more."""
+
 TURN_BYTES_MAX: Final = 4 << 20
 """A turn of reads ends when they have looked at so many bytes. Replies are copied twice on their way to a
 client: 10 ms."""
@@ -94,6 +98,8 @@ class Budget:
         self._entry_work = ENTRY_WORK_MAX
         self._entry_bytes = ENTRY_BYTES_MAX
         self._entry_read_bytes = self._entry_reply_bytes = self._entry_script_work = 0
+        self._spare_bytes = 0
+        self._reads_are_spare = False
         self._turn_bytes = 0
 
         # A client's command, with the commands nested in it.
@@ -119,6 +125,7 @@ class Budget:
         self._keyspace.written_bytes = 0
         self._entry_read_bytes, self._entry_reply_bytes = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX
         self._entry_script_work = ENTRY_READ_WORK_MAX
+        self._spare_bytes, self._reads_are_spare = ENTRY_READ_BYTES_MAX, False
 
     def entry_allows_write(self) -> bool:
         """Tell whether the next write of the entry runs. If not, the entry ends on every node."""
@@ -127,6 +134,12 @@ class Budget:
     def entry_allows_read(self) -> bool:
         """Tell whether the next read between the writes of the entry runs."""
         return self._entry_read_bytes >= 0 and self._entry_reply_bytes >= 0 and self._entry_script_work >= 0
+
+    def begin_spare_reads(self) -> None:
+        """Allow a further client a few cheap reads, although the entry's budget for reads is used up."""
+        self._reads_are_spare = True
+        self._entry_read_bytes = self._entry_reply_bytes = min(SPARE_READ_BYTES, self._spare_bytes)
+        self._entry_script_work = SPARE_READ_BYTES // READ_ELEMENT_BYTES
 
     def entry_left(self) -> tuple[int, int]:
         """Return the work and the bytes that the writes of the entry have left. All nodes agree on them."""
@@ -139,7 +152,7 @@ class Budget:
     # A turn of reads.
 
     def begin_turn(self) -> None:
-        self._turn_bytes = TURN_BYTES_MAX
+        self._turn_bytes, self._reads_are_spare = TURN_BYTES_MAX, False
 
     def turn_allows_read(self) -> bool:
         return self._turn_bytes >= 0
@@ -184,6 +197,8 @@ class Budget:
     def begin_read(self, *, is_script: bool) -> None:
         """Begin a read. A script has the limit that it has in the log, because it may run in either place."""
         self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, is_write=False)
+        if self._reads_are_spare and self.may_be_long:
+            self.work_max = self._work_left = SPARE_READ_BYTES // READ_ELEMENT_BYTES
 
     def end_read(self) -> bool:
         """Charge the entry or the turn for a read. Return whether the read was heavy."""
@@ -195,6 +210,9 @@ class Budget:
         self._entry_reply_bytes -= built
         self._entry_script_work -= self._script_work
         size = max(looked_at, built)
+        if self._reads_are_spare:  # A read that needs a worker has not done all that it was charged for.
+            spent = SPARE_READ_BYTES if self.needs_worker else size
+            self._spare_bytes -= spent + self._script_work * READ_ELEMENT_BYTES
         self._turn_bytes -= READ_COMMAND_BYTES + size + (self._script_work + rows.passed) * READ_ELEMENT_BYTES
         return size > HEAVY_BYTES
 

@@ -21,6 +21,7 @@ from enum import Enum
 from typing import Final
 
 from respraft.compat import Compat
+from respraft.engine.acl import User
 from respraft.engine.acl_users import refuse
 from respraft.engine.batch import Calls, by_columns
 from respraft.engine.command_stats import Meter
@@ -37,6 +38,7 @@ from respraft.engine.definition import (
 )
 from respraft.engine.disk_full import full_node
 from respraft.engine.effects import KEY_READS, PLACE_BITS
+from respraft.engine.entry_reads import EntryReads
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, work_of
 from respraft.engine.outcomes import KeysRead, NeedsLog, Outcome
@@ -47,7 +49,7 @@ from respraft.engine.sliced_reads import Unfinished
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.state_machine import ContinueLater, TooLong
+from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.errors import ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
 from respraft.storage.interface import StorageFailed
@@ -58,7 +60,7 @@ DEPTH_MAX: Final = 8
 _NO_REPLIES: Final = (StorageFailed, OSError, MemoryError, RecursionError, ExpiryAhead, Unfinished)
 """Exceptions that must not become replies: failures of this node, and reads that cannot end now."""
 
-_READS_TOO_LONG: Final = ReplyError(
+READS_TOO_LONG: Final = ReplyError(
     "BUSY",
     "the reads in this pipeline are too long together. Send this read again, in a pipeline without writes",
 )
@@ -114,6 +116,8 @@ class Executor:
             flags=NO_SCRIPT | INTERNAL,
             function=self._run_transaction,
         )
+        self.left_reads: EntryReads | None = None
+        """The reads of the last entry, if they were too much work. The caller takes them."""
         self.context: Final[Context] = CallingContext(keyspace, rng, meter, self)
         self.budget: Final = self.context.budget
         self.resolver: Final = Resolver(lookup, keyspace.users, self._transaction)
@@ -157,7 +161,10 @@ class Executor:
         except Exception as error:
             self.context.undo(mark)
             if caller is Caller.CLIENT and self.budget.needs_worker:
-                self.budget.end_write(0, has_batch=False)
+                if self.context.is_write:
+                    self.budget.end_write(0, has_batch=False)
+                else:
+                    self.budget.end_read()
                 self._meter.retract()
                 raise _NeedsWorker from None
             reply = self._reply_to_failure(definition, error, caller)
@@ -184,7 +191,7 @@ class Executor:
         if caller is Caller.CLIENT:
             self._meter.activity.command(definition.name)
             self.scripting.begin_command()
-            budget.may_be_long = self.context.is_write and self._allows_long_commands()
+            budget.may_be_long = self._allows_long_commands()
             if self.context.is_write:
                 budget.begin_write(is_transaction=definition is self._transaction)
             else:
@@ -306,6 +313,7 @@ class Executor:
         commands: Sequence[Args],
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, Args]],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Outcome]:
         """Run the writes of a committed entry, and this node's reads between them (`Machine.apply`)."""
         assert len(commands) < 1 << PLACE_BITS, "a revision has room for the position"
@@ -327,7 +335,14 @@ class Executor:
                 done = self._run_writes(writes, index << PLACE_BITS, done, read[0], outcomes)
                 if done < read[0]:
                     return outcomes
-                self._run_read_in_entry(between, place, outcomes)
+                left, is_long = self.left_reads, False
+                if left is None:
+                    is_allowed = self.budget.entry_allows_read()
+                    if is_allowed and self._try_read(between, place, outcomes):
+                        continue
+                    left = self.left_reads = EntryReads(keyspace, writes, between, reads, pipelines)
+                    is_long = is_allowed
+                self._run_left_read(left, place, outcomes, is_long=is_long)
         self._run_writes(writes, index << PLACE_BITS, done, len(commands), outcomes)
         return outcomes
 
@@ -349,13 +364,40 @@ class Executor:
             context.allow_writes(allowed=False)
         return position
 
-    def _run_read_in_entry(self, calls: Calls, position: int, outcomes: list[Outcome]) -> None:
-        if self.budget.entry_allows_read():
-            self._meter.lookups.begin()
-            self._call_next(calls, position, position + 1, Caller.CLIENT, outcomes)
-            self._meter.lookups.end()
-        else:
-            outcomes.append(_READS_TOO_LONG)
+    def _try_read(self, calls: Calls, place: int, outcomes: list[Outcome]) -> bool:
+        """Run a read of an entry. Return False if it needs a worker."""
+        self._meter.lookups.begin()
+        try:
+            self._call_next(calls, place, place + 1, Caller.CLIENT, outcomes)
+        except _NeedsWorker:
+            return False
+        self._meter.lookups.end()
+        return True
+
+    def _run_left_read(self, left: EntryReads, place: int, outcomes: list[Outcome], *, is_long: bool) -> None:
+        """Run a read that comes after the entry's budget for reads if it is cheap, or else leave it."""
+        if left.begins_client(place):
+            self.budget.begin_spare_reads()
+        may_try = not is_long and not left.has_left_some and self.budget.entry_allows_read()
+        only_fails = not left.reads.definitions[place].name and not left.is_postponed
+        if (may_try or only_fails) and self._try_read(left.reads, place, outcomes):
+            return
+        outcomes.append(READS_TOO_LONG)  # The caller replaces it, unless the read can run nowhere.
+        self.resolver.user = left.reads.users[place] if left.reads.users else None
+        if not left.postpone(place) and self._allows_long_commands():
+            left.give_to_worker(place, is_long=is_long)
+
+    def repeat(self, args: Args, database: int, user: User | None, revision: int) -> Outcome:
+        """Run one command in a worker: a write with this revision, or a read if that is 0."""
+        context = self.context
+        context.use(database)
+        context.allow_writes(allowed=revision != 0)
+        context.revision = revision
+        self.resolver.user = user
+        self._meter.lookups.begin()
+        outcome = self._call_for_client(self.resolver.definition(args), args)
+        self._meter.lookups.end()
+        return outcome
 
     def expire(self, index: int, time_ms: int, keys_max: int) -> int:
         """Delete up to `keys_max` expired keys and hash fields, after the commands of an entry.
@@ -381,7 +423,7 @@ class Executor:
     def read(
         self, commands: Sequence[Args], databases: Sequence[int], log_time_ms: int, now_ms: int
     ) -> list[Outcome] | None:
-        """Run reads until the budget of the turn is used up, or one needs more turns (`Machine.read`)."""
+        """Run reads until the budget of the turn is used up, or one needs more turns or a worker."""
         context = self.context
         context.now_ms, context.log_time_ms = now_ms, log_time_ms
         calls = self.resolver.resolve(commands, databases)
@@ -396,6 +438,8 @@ class Executor:
                 position = self._call_next(calls, position, count, Caller.CLIENT, outcomes)
         except Unfinished as unfinished:
             outcomes.append(ContinueLater(unfinished.command))
+        except _NeedsWorker:
+            outcomes.append(TooLong())
         except ExpiryAhead:
             return None
         finally:

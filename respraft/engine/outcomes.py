@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias, cast
 
-from respraft.replica.state_machine import Command, ContinueLater, TooLong
+from respraft.replica.state_machine import Command, ContinueLater, InWorker, RunLater, TooLong
 from respraft.resp.replies import Reply
 
 
@@ -22,7 +22,7 @@ class KeysRead:
     reply: Reply
 
 
-Outcome: TypeAlias = Reply | NeedsLog | KeysRead | ContinueLater | TooLong
+Outcome: TypeAlias = Reply | NeedsLog | KeysRead | ContinueLater | TooLong | InWorker | RunLater
 
 
 def replies_of(outcomes: Sequence[Outcome]) -> Sequence[Reply]:

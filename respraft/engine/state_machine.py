@@ -19,6 +19,7 @@ from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
 from respraft.engine.long_commands import WRITE, Stopwatch, count_dropped, error_of
+from respraft.engine.long_reads import LongReadStarter
 from respraft.engine.long_writes import LongWriteRun
 from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
@@ -26,7 +27,16 @@ from respraft.engine.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
-from respraft.replica.state_machine import ContinueLater, LongRun, LongWrite, TooLong, Verdict
+from respraft.replica.state_machine import (
+    ContinueLater,
+    InWorker,
+    LongRun,
+    LongWrite,
+    Pipeline,
+    RunLater,
+    TooLong,
+    Verdict,
+)
 from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 from respraft.watchdog.activity import Activity
@@ -101,6 +111,14 @@ class KeyspaceMachine:
         for name in self._keyspace.settings.unreadable:
             _log.error("the stored setting %r cannot be loaded, so it has its default. Use CONFIG SET", name)
         self._executor = Executor(self._keyspace, self._lookup, self._rng, self.meter)
+        self._long_reads = LongReadStarter(
+            self._executor,
+            workers=self._workers,
+            store=store,
+            lookup=self._lookup,
+            rng=self._rng,
+            meter=self.meter,
+        )
         self._ready_keys = ReadyKeys(self._keyspace, self._rng)
         self._executor.context.want_effects(self._wanted_effects)
         self._executor.use_compat(self._compat)
@@ -134,6 +152,7 @@ class KeyspaceMachine:
         commands: Sequence[list[bytes]],
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, list[bytes]]],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Outcome]:
         """Run one committed batch and the reads inside it; return their outcomes in that order."""
         self._keyspace.begin()
@@ -149,11 +168,16 @@ class KeyspaceMachine:
         start_s = self.meter.clock_s()
         if not self._compat.batches_keep_subcommands:
             commands = with_first_subcommand(commands, self._lookup)
-        outcomes = self._executor.apply(index, time_ms, commands, databases, reads)
+        outcomes = self._executor.apply(index, time_ms, commands, databases, reads, pipelines)
+        left, self._executor.left_reads = self._executor.left_reads, None
+        if left is not None:
+            self._long_reads.start_entry(index, left, [args for _, _, args in reads], outcomes)
         if outcomes and isinstance(outcomes[-1], TooLong):  # Its try is not counted, nor is the time.
-            self.meter.count(_first_of(commands, reads, len(outcomes) - 1), self.meter.clock_s())
+            self.meter.count(_that_ran(commands, reads, outcomes[:-1]), self.meter.clock_s())
+        elif left is not None:
+            self.meter.count(_that_ran(commands, reads, outcomes), self.meter.clock_s())
         elif len(outcomes) < len(commands) + len(reads):
-            self.meter.count(_first_of(commands, reads, len(outcomes)), start_s)
+            self.meter.count(_that_ran(commands, reads, outcomes), start_s)
         else:
             self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
@@ -264,7 +288,12 @@ class KeyspaceMachine:
         if outcomes is None:
             self.meter.inside = []  # The same transactions run again.
             return None
-        done = len(outcomes) - 1 if outcomes and isinstance(outcomes[-1], ContinueLater) else len(outcomes)
+        done = len(outcomes)
+        if done and isinstance(outcomes[-1], (ContinueLater, TooLong)):
+            done -= 1
+            if isinstance(outcomes[-1], TooLong):
+                outcomes[-1] = self._long_reads.start_read(*commands[done])
+                start_s = self.meter.clock_s()  # The other reads must not share the time of its try.
         self.meter.lookups.end()
         self.meter.count(calls if done == len(rows) else rows[:done], start_s)
         return outcomes
@@ -344,7 +373,12 @@ class KeyspaceMachine:
         return self._keyspace.digest()
 
 
-def _first_of(commands: Sequence[Args], reads: Sequence[tuple[int, int, Args]], count: int) -> list[Args]:
-    """Return the writes and reads of an entry that has ended after `count` of them."""
-    ran = [read[2] for place, read in enumerate(reads) if read[0] + place < count]
-    return list(commands)[: count - len(ran)] + ran
+def _that_ran(
+    commands: Sequence[Args], reads: Sequence[tuple[int, int, Args]], outcomes: list[Outcome]
+) -> list[Args]:
+    """Return the writes and reads of an entry that have their replies among these outcomes."""
+    reached = [
+        (read[0] + place, read[2]) for place, read in enumerate(reads) if read[0] + place < len(outcomes)
+    ]
+    ran = [args for at, args in reached if not isinstance(outcomes[at], (InWorker, RunLater))]
+    return list(commands)[: len(outcomes) - len(reached)] + ran

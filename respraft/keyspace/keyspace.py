@@ -31,6 +31,8 @@ from respraft.keyspace.record import (
     SCRIPTS,
     SHORTAGES,
     USERS,
+    count_key,
+    encode_counts,
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
@@ -281,6 +283,24 @@ class Keyspace:
         self._hand_over()
         return self._store.begin_scan()
 
+    def copy_changes(self) -> Callable[[], Step]:
+        """Copy the buffered changes, between two commands. With them, a copy of the store has this state.
+
+        The rows of deleted collections stay in such a store. No record refers to them.
+
+        Returns:
+            A function that builds the write, on any thread and any number of times.
+        """
+        besides: dict[bytes, bytes | None] = {META + name: value for name, value in self._own_meta().items()}
+        cleared: list[tuple[bytes, bytes]] = []
+        for database in self._by_number:
+            besides[count_key(database.number)] = encode_counts(database.count, database.expiring)
+            if database.clears:
+                cleared += _collections_of(database)
+        parts = [(rows.prefix, rows.copy_changes()) for rows in self._tally.changed]
+        store, size = self._store, self._tally.changed_bytes
+        return lambda: _step(store, besides, parts, cleared, [], [], size, [])
+
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
         self.begin_flush()()
@@ -341,17 +361,24 @@ class Keyspace:
         self.number += 1
         return self.number
 
+    def _own_meta(self) -> dict[bytes, bytes]:
+        """Return the parts of the state that are in no map."""
+        meta = {
+            META_NUMBER: self.number.to_bytes(8, "big"),
+            META_DATABASES: bytes([database.number for database in self.databases]),
+            META_SETTINGS: self.settings.encode(),
+        }
+        if any(self.swap_revisions):  # Earlier feature levels have no such row.
+            meta[META_SWAPS] = b"".join([each.to_bytes(8, "big") for each in self.swap_revisions])
+        if removals := self.removals.encode():
+            meta[META_REMOVALS] = removals
+        return meta
+
     def _hand_over(self) -> "Future[None]":
         """Hand the changes of all ended runs to the store's thread, which writes them in order."""
         assert not self._uncommitted, "a run is written whole or not at all"
         self._due = self._full = False
-        self._meta[META_NUMBER] = self.number.to_bytes(8, "big")
-        self._meta[META_DATABASES] = bytes([database.number for database in self.databases])
-        if any(self.swap_revisions):  # Earlier feature levels have no such row.
-            self._meta[META_SWAPS] = b"".join([each.to_bytes(8, "big") for each in self.swap_revisions])
-        if removals := self.removals.encode():
-            self._meta[META_REMOVALS] = removals
-        self._meta[META_SETTINGS] = self.settings.encode()
+        self._meta.update(self._own_meta())
         besides: dict[bytes, bytes | None] = {META + name: value for name, value in self._meta.items()}
         cleared: list[tuple[bytes, bytes]] = []
         dropped: list[bytes] = []
@@ -359,7 +386,7 @@ class Keyspace:
         for database in self._by_number:
             besides |= database.changed_counts()
             if database.clears:
-                cleared += [_range(prefix_of(kind, database.number)) for kind in (ELEMENTS, ORDERS)]
+                cleared += _collections_of(database)
                 database.clearing = write
             dropped += database.dropped
             database.clears, database.dropped = False, {}
@@ -399,6 +426,10 @@ class _Swapped:
 
 def _range(prefix: bytes) -> tuple[bytes, bytes]:
     return prefix, end_of(prefix)
+
+
+def _collections_of(database: Database) -> list[tuple[bytes, bytes]]:
+    return [_range(prefix_of(kind, database.number)) for kind in (ELEMENTS, ORDERS)]
 
 
 def _step(

@@ -431,6 +431,12 @@ class Rows:
         self._recent = WriteBuffer(placed=self._placed)
         return changes
 
+    def copy_changes(self) -> WriteBuffer:
+        """Return the rows that `hand_over` would return. Later changes do not change the result."""
+        copy = WriteBuffer(placed=self._placed, clears=self._recent.clears)
+        copy.rows = self._recent.rows.copy()
+        return copy
+
     def drop_written(self) -> list[WriteBuffer]:
         """Forget the changes that have arrived in the store, and return them."""
         written = [changes for changes in self._below if changes.write.done]

@@ -35,7 +35,15 @@ from respraft.library.machine import Machine as OfUser
 from respraft.library.snapshot_store import SnapshotStore
 from respraft.library.values import slots_of
 from respraft.replica.applier import load_applied
-from respraft.replica.state_machine import AttachedRead, Command, DatabaseCommand, Effect, Machine, Reply
+from respraft.replica.state_machine import (
+    AttachedRead,
+    Command,
+    DatabaseCommand,
+    Effect,
+    Machine,
+    Pipeline,
+    Reply,
+)
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.storage.state_interface import StateStore
 from respraft.watchdog.activity import Activity
@@ -117,6 +125,7 @@ class UserMachine(Machine):
         commands: Sequence[Command],
         databases: Sequence[int],
         reads: Sequence[AttachedRead],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         assert len(commands) < 1 << PLACE_BITS
         replies: list[Reply] = []

@@ -14,6 +14,7 @@ from respraft.compat import FEATURE_LEVEL, FIRST_RELEASE, at_level, is_first_rel
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import KIND_CONFIGURATION, Entry, Index, NodeId, Term
 from respraft.replica.answer import Answer
+from respraft.replica.command_group import CommandGroup
 from respraft.replica.feature_level import check_level, decode_level
 from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
@@ -31,10 +32,12 @@ from respraft.replica.state_machine import (
     AttachedRead,
     Command,
     Effect,
+    InWorker,
     LongRun,
     LongWrite,
     Machine,
     Reply,
+    RunLater,
     TooLong,
     Verdict,
 )
@@ -55,6 +58,8 @@ _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
 
 _LEVEL: Final = bytes([KIND_LEVEL])
+
+_PLACEHOLDERS: Final[frozenset[type]] = frozenset([InWorker, RunLater])
 
 _APPLIED: Final = struct.Struct("<QQQ")  # Index, term, log time in ms.
 
@@ -88,6 +93,8 @@ class Applier:
         self.compare: Callable[[Index], None] | None = None
         """Called with the index of each entry after which all nodes compare their states. The state machine
         has applied the entries up to it, and no more."""
+        self.note_long_reads: Callable[[CommandGroup, Sequence[Reply], float], None] | None = None
+        """Gets each group of an entry that has left reads, with its replies (`LongReads.note`)."""
         self.fingerprints: Final = Fingerprints(VERSION)
         self.load()
         self._node_id = node_id
@@ -232,7 +239,7 @@ class Applier:
             self.machine.use_level(self.level)
             return []
         if not own:
-            self._run(entry, commands, databases, ())
+            self._run(entry, commands, databases, (), ())
             return []
         batch = self._proposer.applied(sequence, now_ms)
         counters.own_batches += 1
@@ -240,7 +247,12 @@ class Applier:
         samples.batch_ms.append(now_ms - batch.created_ms)
         samples.batch_commands.append(len(commands))
         reads = batch.attached_reads()
-        replies, is_too_long = self._run(entry, commands, databases, reads)
+        replies, is_too_long = self._run(entry, commands, databases, reads, batch.groups)
+        if reads and self.note_long_reads is not None and not _PLACEHOLDERS.isdisjoint(map(type, replies)):
+            start = 0
+            for group in batch.groups:
+                self.note_long_reads(group, replies[start : start + group.count], now_ms)
+                start += group.count
         if len(replies) < len(commands) + len(reads):
             rest, begun = batch.take_rest(replies)
             if is_too_long and (begun or rest):
@@ -250,14 +262,19 @@ class Applier:
         return batch.answers(replies, entry.index)
 
     def _run(
-        self, entry: Entry, commands: Sequence[Command], databases: list[int], reads: Sequence[AttachedRead]
+        self,
+        entry: Entry,
+        commands: Sequence[Command],
+        databases: list[int],
+        reads: Sequence[AttachedRead],
+        groups: Sequence[CommandGroup],
     ) -> tuple[list[Reply], bool]:
         """Run the commands of a batch, and add what its writes have produced to the fingerprint.
 
         Returns:
             The replies, and whether the entry has ended in front of a write that is too long.
         """
-        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads)
+        replies = self.machine.apply(entry.index, entry.time_ms, commands, databases, reads, groups)
         is_too_long = bool(replies) and isinstance(replies[-1], TooLong)
         if is_too_long:
             replies.pop()

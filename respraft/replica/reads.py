@@ -19,8 +19,9 @@ from respraft.raft.ready import Role
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.long_reads import LongReads
 from respraft.replica.read_barrier import ReadBarrier
-from respraft.replica.state_machine import ContinueLater, Machine, Reply
+from respraft.replica.state_machine import ContinueLater, InWorker, Machine, Reply
 from respraft.replica.status import ReplicaCounters, ReplicaMessage, Samples
 
 
@@ -33,6 +34,7 @@ class Reads:
         core: RaftNode,
         machine: Machine,
         applier: Applier,
+        long_reads: LongReads,
         at_entry: Callable[[CommandGroup], Refusal | None],
         send: Callable[[NodeId, ReplicaMessage], None],
         counters: ReplicaCounters,
@@ -46,6 +48,7 @@ class Reads:
             core: Knows the leader, and confirms barriers if this node leads.
             machine: Has the state.
             applier: Knows the last applied entry.
+            long_reads: Holds back the answers that wait for a worker.
             at_entry: Accepts a group that needs a log entry, or refuses it.
             send: Sends a message to another node.
             counters: Increased here.
@@ -57,7 +60,9 @@ class Reads:
         self._core = core
         self._machine = machine
         self._applier = applier
+        self._long_reads = long_reads
         self._at_entry = at_entry
+        self._now_ms = 0.0  # Of the present turn, monotonic.
         self._send = send
         self._counters = counters
         self._samples = samples
@@ -115,6 +120,7 @@ class Reads:
 
     def answer(self, index: Index, now_ms: float) -> list[Answer]:
         """Run the reads whose barrier is at or before `index`, as many as fit into one turn."""
+        self._now_ms = now_ms
         due = self._barrier.due(index, now_ms)
         stale, self._stale = self._stale, []
         return [*self._answer_due(due), *self._answer_stale(stale)]
@@ -165,9 +171,12 @@ class Reads:
         self._counters.reads_answered += len(replies)
         answers: list[Answer] = []
         start = 0
+        has_long = bool(replies) and isinstance(replies[-1], InWorker)
         for place, group in enumerate(groups):
             count = group.count
             part = replies[start : start + count]
+            if has_long:
+                self._long_reads.note(group, part[-1:], self._now_ms)
             if len(part) == count:
                 answers.append(Answer(group.client, count, part))
             elif part:
@@ -194,8 +203,6 @@ class Reads:
         return answers
 
     def _read_at_entry(self, group: CommandGroup) -> list[Answer]:
-        self._counters.reads_at_entry += group.count
-        self.again = True
         refusal = self._at_entry(group)
         return [] if refusal is None else refuse([group], refusal)
 
@@ -208,7 +215,7 @@ def _in_turn(left: list[CommandGroup], due: list[CommandGroup], *, oldest_first:
     """Return groups in the order in which they run when there are too many for one turn.
 
     Small groups come first, so that they do not wait for large ones. The oldest group comes before them in
-    every other turn, so that it does not starve. It must not come first in each turn: a long read ends the
+    every other turn, so that it does not starve. It must not come first in each turn: a sliced read ends the
     turn each time, and needs many of them.
     """
     others = sorted([*left[1:], *due], key=_count)

@@ -50,6 +50,7 @@ from respraft.replica.feature_level import LevelRaiser
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
 from respraft.replica.leader import Leader
+from respraft.replica.long_reads import LongReads
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
@@ -152,12 +153,15 @@ class Replica:
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
+        self.long_reads = LongReads(self._read_at_entry)
+        self._applier.note_long_reads = self.long_reads.note
         self._reads = Reads(
             start_counter=identity.start_counter,
             barrier=self._barrier,
             core=core,
             machine=machine,
             applier=self._applier,
+            long_reads=self.long_reads,
             at_entry=self._read_at_entry,
             send=self._send,
             counters=self.counters,
@@ -233,6 +237,7 @@ class Replica:
     def client_gone(self, client: Client) -> None:
         """Drop the reads of a client that has disconnected. Its writes are still executed."""
         self._reads.forget(client)
+        self.long_reads.cancel(client)
 
     def receive(self, sender: NodeId, incarnation: int, message: ReplicaMessage) -> None:
         """Handle a message of a peer.
@@ -292,6 +297,7 @@ class Replica:
         """Serve no clients until a snapshot has replaced the state of this node, which is wrong."""
         self.snapshots.state_is_wrong = True
         self.gate.abandon()
+        self.long_reads.abandon()
         self._answers += self._proposer.refuse_waiting(Refusal.LOADING)
         self._answers += self._barrier.refuse_all(Refusal.LOADING)
         self._answers += self._reads.refuse_left(Refusal.LOADING)
@@ -414,7 +420,7 @@ class Replica:
             self._answers += self._reads.answer(self.gate.readable_index, self._now_ms)
         self._answers += self.gate.take_answers()
         self._answers += self.membership.take_answers()
-        answers, self._answers = self._answers, []
+        answers, self._answers = self.long_reads.exchange(self._answers, self._now_ms), []
         effects, self._effects = self._effects, ()
         effects_missed, self._effects_missed = self._effects_missed, False
         # This changes rarely and takes long, so it is checked once per tick.
@@ -493,6 +499,7 @@ class Replica:
             level=self._applier.level,
             invited=self.membership.invited,
             long_write=self.gate.status(self._now_ms),
+            long_reads=self.long_reads.running(self._now_ms),
         )
 
     # -- Steps of a turn -----------------------------------------------------------------------------
@@ -581,6 +588,8 @@ class Replica:
             self.give_up_state()
 
     def _read_at_entry(self, group: CommandGroup) -> Refusal | None:
+        self._again = True
+        self.counters.reads_at_entry += group.count
         return self._proposer.submit(group, self._now_ms)
 
 

@@ -16,7 +16,7 @@ A state machine must ensure:
 """
 
 import enum
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Sized
 from dataclasses import dataclass
 from typing import Any, Final, Protocol, TypeAlias
 
@@ -41,7 +41,7 @@ does not look into it."""
 
 @dataclass(frozen=True, slots=True)
 class ContinueLater:
-    """What `read` returns for a long read that needs more turns."""
+    """What `read` returns for a sliced read that needs more turns."""
 
     command: Command
     """Takes the place of the read in a later call, and continues it."""
@@ -104,6 +104,64 @@ class LongRun(Protocol):
         ...
 
 
+class ReadRun(Protocol):
+    """Reads in a worker, on a copy of the state (`long_reads.py`)."""
+
+    @property
+    def commands(self) -> Sequence[Command]: ...
+
+    @property
+    def database(self) -> int:
+        """Return the database of the first read."""
+        ...
+
+    @property
+    def state(self) -> TaskState: ...
+
+    @property
+    def timeout_ms(self) -> int:
+        """Return how long the worker may run."""
+        ...
+
+    def finish(self) -> Sequence[Reply] | None:
+        """Return a reply for each read. The state is DONE. None: as in `Machine.read`, never in an entry."""
+        ...
+
+    def drop(self, reason: Verdict) -> Sequence[Reply]:
+        """Return an error for each read, in place of `finish`."""
+        ...
+
+    def close(self) -> None:
+        """End the worker. This is the last call."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class InWorker:
+    """What `read` and `apply` return for a read that runs in a worker. The caller closes the run."""
+
+    run: ReadRun
+    number: int
+    """Of this read among those of the run."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunLater:
+    """What `apply` returns for the last reads of a pipeline that were too much work. They have not run."""
+
+    command: Command
+
+
+class Pipeline(Protocol):
+    """The commands of one client in a batch."""
+
+    @property
+    def writes(self) -> Sized: ...
+
+    @property
+    def reads(self) -> Sized: ...
+
+
 class Machine(Protocol):
     """All methods are called on one thread."""
 
@@ -132,6 +190,7 @@ class Machine(Protocol):
         commands: Sequence[Command],
         databases: Sequence[int],
         reads: Sequence[AttachedRead],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         """Run one committed batch.
 
@@ -143,12 +202,13 @@ class Machine(Protocol):
             databases: The database of each command; empty: all are 0.
             reads: Reads of this node's clients, sorted by position. Position `len(commands)` is after all
                 writes. Other nodes do not run these reads, so reads must not change the state.
+            pipelines: Whose writes and reads these are, in order, if there are reads.
 
         Returns:
             The replies to writes and reads, in the order in which they ran. If the batch is too much work at
             once, the last commands have no replies: they have not run on any node. The caller puts them
             into a later batch. At least one write runs, unless the last item is `TooLong` in place of a
-            reply: that write needs a long entry.
+            reply: that write needs a long entry. A read may have `InWorker` or `RunLater` as its reply.
         """
         ...
 
@@ -223,7 +283,7 @@ class Machine(Protocol):
 
         Returns:
             The replies. If the commands are too much work at once, the last ones have none, and the caller
-            submits them again. The last item may be `ContinueLater` in place of a reply.
+            submits them again. The last item may be `ContinueLater` or `InWorker` in place of a reply.
             None: a key has expired at `now_ms`, but not at the log's time `log_time_ms`. Then the reads need
             a log entry, so that all nodes agree on the key.
         """

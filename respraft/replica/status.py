@@ -108,6 +108,14 @@ class LongWriteStatus(msgspec.Struct, frozen=True):
     age_ms: float
 
 
+class LongReadStatus(msgspec.Struct, frozen=True):
+    """A read that runs in a worker of this node, or waits for one (`long_reads.py`)."""
+
+    command: Command
+    database: int
+    age_ms: float
+
+
 class ReplicaStatus(msgspec.Struct, frozen=True):
     """The state of a replica at one moment."""
 
@@ -132,3 +140,4 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     level: int  # The feature level of the cluster.
     invited: tuple[NodeId, ...]  # Nodes that this leader tries to reach in order to add them.
     long_write: LongWriteStatus | None = None
+    long_reads: Sequence[LongReadStatus] = ()

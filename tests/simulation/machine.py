@@ -10,7 +10,16 @@ from respraft.compat import at_level
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
-from respraft.replica.state_machine import Kept, LongRun, LongWrite, TooLong, Verdict
+from respraft.replica.state_machine import (
+    InWorker,
+    Kept,
+    LongRun,
+    LongWrite,
+    Pipeline,
+    RunLater,
+    TooLong,
+    Verdict,
+)
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
 
@@ -63,13 +72,14 @@ class WatchedMachine(KeyspaceMachine):
         commands: Sequence[list[bytes]],
         databases: Sequence[int],
         reads: Sequence[tuple[int, int, list[bytes]]],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         cut = self.cut(index, len(commands)) if at_level(self.level).long_commands else None
         if cut is None:
-            outcomes = super().apply(index, time_ms, commands, databases, reads)
+            outcomes = super().apply(index, time_ms, commands, databases, reads, pipelines)
         else:
             reads = [read for read in reads if read[0] <= cut]
-            outcomes = super().apply(index, time_ms, list(commands)[:cut], databases[:cut], reads)
+            outcomes = super().apply(index, time_ms, list(commands)[:cut], databases[:cut], reads, pipelines)
             if len(outcomes) == cut + len(reads) and not _ends_too_long(outcomes):
                 outcomes.append(TooLong())
         if _ends_too_long(outcomes):
@@ -169,7 +179,10 @@ def as_sent(reply: Any) -> Any:
 
 def encoded(replies: Sequence[Any]) -> list[bytes]:
     """Return replies as a RESP3 client gets them."""
-    result = [b"needs the log" if isinstance(each, NeedsLog) else encode(each, RESP3) for each in replies]
+    result = [
+        b"no reply yet" if isinstance(each, (NeedsLog, InWorker, RunLater)) else encode(each, RESP3)
+        for each in replies
+    ]
     for reply in result:
         assert INTERNAL_ERROR not in reply, f"a command has failed: {reply[:300]!r}"
     return result

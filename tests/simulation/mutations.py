@@ -468,11 +468,11 @@ def _results_from_local_copy() -> Sequence[Replacement]:
         return batch
 
     def apply(
-        self: KeyspaceMachine, index: int, time_ms: int, commands: Any, databases: Any, reads: Any
+        self: KeyspaceMachine, index: int, time_ms: int, commands: Any, databases: Any, *others: Any
     ) -> Any:
         if local:
             commands, databases = local.pop()
-        return original_apply(self, index, time_ms, commands, databases, reads)
+        return original_apply(self, index, time_ms, commands, databases, *others)
 
     local: list[tuple[list[list[bytes]], list[int]]] = []
     original, original_apply = Proposer.applied, KeyspaceMachine.apply

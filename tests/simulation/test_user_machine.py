@@ -15,7 +15,7 @@ from respraft.engine.command_stats import Meter
 from respraft.library.adapter import UserMachine, pieces_of
 from respraft.library.commands import command
 from respraft.library.machine import Context, Machine
-from respraft.replica.state_machine import AttachedRead, Command, DatabaseCommand, Reply
+from respraft.replica.state_machine import AttachedRead, Command, DatabaseCommand, Pipeline, Reply
 from respraft.resp.replies import OK
 from respraft.storage.state_interface import StateStore
 from tests.simulation.client import COUNTERS, REGISTERS
@@ -87,6 +87,7 @@ class WithDatabases(UserMachine):
         commands: Sequence[Command],
         databases: Sequence[int],
         reads: Sequence[AttachedRead],
+        pipelines: Sequence[Pipeline] = (),
     ) -> list[Reply]:
         places = databases or [0] * len(commands)
         placed = [_placed(database, args) for database, args in zip(places, commands, strict=True)]

@@ -239,7 +239,7 @@ class TrackingTable(EffectReceiver):
         revision = (answer.index << PLACE_BITS) + answer.position
         if answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
-        if group.replies:
+        if group.replies or answer.is_late:
             self._replies_late(client)
         caching, tracking.caching = tracking.caching, False
         if tracking.broadcast:

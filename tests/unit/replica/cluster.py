@@ -60,14 +60,19 @@ class Sent:
 
 
 class HeldWorkers(InlineWorkers):
-    """A long write stays in the state that the test gives to its task."""
+    """A long command stays in the state that the test gives to its task."""
 
     def __init__(self):
         self.tasks = []  # Those that are not closed.
         self.started = 0
 
     def start_write(self, store, job):
-        task = super().start_write(store, job)
+        return self._held(super().start_write(store, job))
+
+    def start_read(self, store, job, buffered):
+        return self._held(super().start_read(store, job, buffered))
+
+    def _held(self, task):
         task.state, task.close = TaskState.PREPARING, lambda: self.tasks.remove(task)
         self.tasks.append(task)
         self.started += 1

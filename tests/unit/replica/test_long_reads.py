@@ -1,0 +1,228 @@
+"""A read that is too much work for the event loop runs in a worker, on a copy of its node's state."""
+
+from collections.abc import Iterator
+
+import pytest
+
+from respraft.compat import FEATURE_LEVEL
+from respraft.engine import budget
+from respraft.engine.definition import Kind
+from respraft.engine.multi import encode_transaction
+from respraft.engine.outcomes import NeedsLog
+from respraft.replica.command_group import CommandGroup
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import OK, RESP3, encode_all
+from respraft.server.commands.table import COMMANDS
+from respraft.worker.interface import TaskState
+from tests.unit.replica.cluster import Cluster
+
+MEMBERS = [b"%03d" % number for number in range(200)]
+LONG = "SINTERCARD 2 big big"
+LONG_SCRIPT = [b"EVAL_RO", b"return redis.call('SINTERCARD', 2, 'big', 'big')", b"0"]
+
+
+class OneNode:
+    """A cluster of one node, with a set that is too large for its event loop."""
+
+    def __init__(self) -> None:
+        self.cluster = Cluster(1, form=False)
+        self.node = self.cluster.nodes[1]
+        self.node.level = FEATURE_LEVEL
+        self.cluster.crash(1)
+        self.cluster.boot(self.node)
+        self.tasks = self.node.workers.tasks
+        self.cluster.form()
+        self.cluster.until(lambda: self.node.replica.allows(FEATURE_LEVEL))
+        self.long_reads = self.node.replica.long_reads
+        self.send("setup", [b"SADD", b"big", *MEMBERS])
+
+    def send(
+        self, client: str, *commands: str | list[bytes], stale: bool = False, settle: bool = True
+    ) -> None:
+        writes, reads = [], []
+        for command in commands:
+            args = command.encode().split() if isinstance(command, str) else command
+            if args[0] == b"EXEC" or COMMANDS.check(args).kind is Kind.READ:
+                reads.append((len(writes), args))
+            else:
+                writes.append(args)
+        self.node.answers.pop(client, None)
+        assert self.node.replica.submit(CommandGroup(client, 0, writes, reads, 100, stale=stale)) is None
+        if settle:
+            self.cluster.settle()
+
+    def end_workers(self, state: TaskState = TaskState.DONE) -> None:
+        for task in self.tasks:
+            task.state = state
+        self.cluster.settle()
+
+    def replies(self, client: str) -> list[object]:
+        return self.node.replies(client)
+
+
+@pytest.fixture
+def one() -> Iterator[OneNode]:
+    with pytest.MonkeyPatch.context() as patch:
+        one = OneNode()
+        patch.setattr(budget, "READ_WORK_MAX", 100)
+        patch.setattr(budget, "WRITE_WORK_MAX", 100)
+        patch.setattr(budget, "ENTRY_READ_BYTES_MAX", 100 * budget.READ_ELEMENT_BYTES)
+        patch.setattr(budget, "SPARE_READ_BYTES", 20 * budget.READ_ELEMENT_BYTES)
+        yield one
+        assert not one.tasks
+
+
+@pytest.mark.parametrize("stale", [False, True])
+@pytest.mark.parametrize(
+    ("command", "reply"),
+    [(LONG, 200), (LONG_SCRIPT, 200), (encode_transaction([LONG.encode().split()], [0]), [200])],
+)
+def test_a_long_read_sees_the_state_at_its_start_while_the_node_goes_on(one, command, reply, stale):
+    one.send("reader", "SCARD big", command, stale=stale)
+    one.send("other", "DEL big", "SCARD big")
+    assert (one.replies("reader"), one.replies("other")) == ([], [1, 0])
+    one.end_workers()
+    assert one.replies("reader") == [200, reply]
+    assert one.node.answers["reader"][0].is_late
+
+
+def test_the_copy_has_flushed_and_buffered_changes(one):
+    one.send("setup", "SET flushed 1", "SET deleted 1")
+    one.node.machine.flush()
+    one.send("setup", "DEL deleted", "SREM big 007", "SET buffered 1", "SWAPDB 0 1", "SWAPDB 1 0")
+    reads = [LONG.encode().split(), [b"EXISTS", b"flushed", b"deleted", b"buffered"], [b"DBSIZE"]]
+    one.send("reader", encode_transaction(reads, [0] * 3))
+    one.end_workers()
+    assert one.replies("reader") == [[199, 2, 3]]
+
+
+def test_reads_behind_a_long_one_are_submitted_again(one):
+    one.send("reader", LONG, "SCARD big")
+    one.end_workers()
+    [answer] = one.node.answers["reader"]
+    assert (answer.replies, answer.unrun) == ([200], [[b"SCARD", b"big"]])
+
+
+def test_reads_in_a_pipeline_see_the_writes_before_them_and_no_later_ones(one):
+    one.send("pipeline", "SREM big 000", LONG, "SREM big 001", "SCARD big", LONG, "DEL big", "SCARD big")
+    assert one.replies("pipeline") == []
+    one.end_workers()
+    [answer] = one.node.answers["pipeline"]
+    assert (answer.replies, answer.unrun) == ([1, 199, 1, 198, 198, 1], [[b"SCARD", b"big"]])
+    assert one.node.workers.started == 1
+
+
+def test_a_worker_repeats_writes_with_their_revisions_and_random_numbers(one):
+    draw = [b"EVAL", b"local n = math.random(1e9) redis.call('SET', 'n', n) return n", b"0"]
+    one.send("pipeline", LONG, draw, "GET n", "RAFT.REVISION n", "SET other 1")
+    one.end_workers()
+    one.send("later", "GET n", "RAFT.REVISION n")
+    assert one.replies("pipeline")[2:4] == one.replies("later")
+
+
+def test_the_cheap_reads_of_other_clients_in_the_entry_wait_for_no_worker(one):
+    one.send("long", "SET a 1", LONG, "SET a 2", settle=False)
+    one.send("cheap", "SET b 1", "GET b", "SET b 2", settle=False)
+    one.send("costly", "SREM big 000", LONG, "DEL big")
+    assert [one.replies(name) for name in ("long", "cheap", "costly")] == [[], [OK, b"1", OK], []]
+    one.tasks[1].state = TaskState.DONE
+    one.cluster.settle()
+    assert (one.replies("long"), one.replies("costly")) == ([], [1, 199, 1])
+    one.end_workers()
+    assert one.replies("long") == [OK, 200, OK]
+
+
+def test_many_short_reads_between_writes_share_one_worker(one):
+    commands = [each for _ in range(30) for each in ("INCR n", "MGET" + " n" * 30)]
+    one.send("pipeline", *commands, "DEL n")
+    one.end_workers()
+    expected = [each for n in range(1, 31) for each in (n, [b"%d" % n] * 30)]
+    assert encode_all(one.replies("pipeline"), RESP3) == encode_all([*expected, 1], RESP3)
+    assert one.node.workers.started == 1
+
+
+def test_a_long_read_behind_the_last_write_of_its_client_runs_later(one):
+    one.send("pipeline", "SET a 1", LONG, "GET a")
+    [answer] = one.node.answers["pipeline"]
+    assert (answer.replies, len(answer.unrun), one.tasks) == ([OK], 2, [])
+
+
+def test_a_pipeline_may_have_a_long_read_and_a_long_write(one):
+    one.send("pipeline", "SET a 1", LONG, "SUNIONSTORE copy big", "SCARD copy", "DEL copy")
+    one.end_workers()
+    assert one.replies("pipeline") == [OK, 200, 200, 200, 1]
+
+
+def test_a_long_read_that_meets_an_expiring_key_runs_again_behind_a_log_entry(one):
+    one.send("setup", "SET short 1 PX 5")
+    one.cluster.now_ms += 10
+    one.cluster.observe(one.node)
+    one.send("reader", "SCARD big", encode_transaction([LONG.encode().split(), [b"GET", b"short"]], [0, 0]))
+    one.end_workers()
+    assert one.replies("reader") == []
+    one.end_workers()
+    assert one.replies("reader") == [200, [200, None]]
+
+
+def test_a_speculative_script_may_need_the_log_after_much_work(one):
+    script = [b"EVAL", b"redis.call('SINTERCARD', 2, 'big', 'big') redis.call('DEL', 'big')", b"0"]
+    one.node.replica.submit(CommandGroup("reader", 0, [], [(0, script)], 100))
+    one.cluster.settle()
+    one.end_workers()
+    assert one.replies("reader") == [NeedsLog(script)]
+
+
+@pytest.mark.parametrize(
+    ("state", "text"), [(TaskState.DIED, "has died"), (TaskState.OUT_OF_MEMORY, "memory")]
+)
+def test_a_failed_worker_gives_an_error_to_its_reads_only(one, state, text):
+    one.send("pipeline", "SET a 1", LONG, "SET a 2")
+    one.end_workers(state)
+    first, error, last = one.replies("pipeline")
+    assert (first, last) == (OK, OK)
+    assert text in error.text
+
+
+def test_the_timeout_begins_when_the_copy_is_ready(one):
+    one.send("setup", "CONFIG SET long-command-timeout 100")
+    one.send("reader", LONG)
+    one.cluster.advance(200)
+    assert one.replies("reader") == []
+    one.end_workers(TaskState.RUNNING)
+    one.cluster.advance(110)
+    assert "long-command-timeout" in one.replies("reader")[0].text
+
+
+def test_a_timeout_of_0_refuses_a_long_read(one):
+    one.send("setup", "CONFIG SET long-command-timeout 0")
+    one.send("reader", LONG)
+    assert one.replies("reader") == [
+        ReplyError("ERR", "command needs too much work, more than 100 keys or elements")
+    ]
+
+
+def test_a_disconnect_ends_the_worker(one):
+    one.send("reader", LONG)
+    assert one.tasks
+    one.node.replica.client_gone("reader")
+    assert not one.tasks
+
+
+def test_scripts_are_listed_and_killed(one):
+    one.send("plain", LONG)
+    one.send("script", LONG_SCRIPT)
+    one.cluster.advance(50)
+    listed = one.node.replica.status().long_reads
+    assert [(read.command[0], read.age_ms) for read in listed] == [(b"SINTERCARD", 50), (b"EVAL_RO", 50)]
+    assert one.long_reads.kill(lambda args: args[0] == b"EVAL_RO") == 1
+    one.end_workers()
+    assert one.replies("plain") == [200]
+    assert "killed" in one.replies("script")[0].text
+
+
+def test_a_long_read_counts_once(one):
+    one.send("reader", LONG)
+    one.send("pipeline", LONG, "SET a 1", "GET a", "SET a 2")
+    one.end_workers()
+    usage = one.node.machine.meter.usage()
+    assert [usage[name].calls for name in ("sintercard", "get", "set")] == [2, 1, 2]
