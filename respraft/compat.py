@@ -66,6 +66,10 @@ class Compat:
         self.scans_in_bulk: Final = level >= 3
         """KEYS and SCAN match a key before they read its record, and RANDOMKEY passes over expired keys
         without looking at each."""
+        self.changes_in_bulk: Final = level >= 3
+        """RESTORE, and a command that removes many members, change the rank index once."""
+        self.charges_searched_chunks: Final = level >= 3
+        """LPOS, LINSERT and LREM pay for the chunks that they search, not for the length of the list."""
         self.exact_revisions: Final = level >= 3
         """SWAPDB, APPEND of nothing and an expired hash field change a key's revision at once. Deletions are
         recorded for WATCH (`keyspace/removals.py`)."""

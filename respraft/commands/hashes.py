@@ -7,7 +7,7 @@ from fractions import Fraction
 from operator import itemgetter
 from typing import Final
 
-from respraft.commands.keys import scan_elements
+from respraft.commands.keys import remove_all, scan_elements
 from respraft.engine.charges import spend_on_draws
 from respraft.engine.context import Context
 from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
@@ -78,7 +78,7 @@ def hdel(ctx: Context, args: Args) -> int:
     """Delete fields; return how many of them were there."""
     ctx.spend(len(args) - 2)
     changed = ctx.open(Hash, args[1])
-    removed = sum(map(changed.remove, args[2:]))
+    removed = remove_all(ctx, changed, args[2:])
     if removed:
         ctx.save(args[1], changed, HASH_EVENT, "hdel")
     return removed

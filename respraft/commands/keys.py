@@ -205,6 +205,13 @@ def scan_elements(
     return b"%d" % following, [element for element in elements if matches(name(element))]
 
 
+def remove_all(ctx: Context, changed: Hash | Set | SortedSet, names: list[bytes]) -> int:
+    """The common part of HDEL, SREM and ZREM. Return how many of the elements were there."""
+    if len(names) > 1 and ctx.compat.changes_in_bulk:
+        return changed.remove_many(names)
+    return sum(map(changed.remove, names))
+
+
 def _widened(ctx: Context, count: int) -> tuple[int, int]:
     """Return how many keys a SCAN with MATCH visits, and after how many matches it ends."""
     wanted = min(ctx.data.count // SCAN_CALLS, count * SCAN_KEYS_PER_COUNT, SCAN_COUNT_MAX)

@@ -29,7 +29,7 @@ from respraft.engine.definition import (
 from respraft.engine.effects import LIST_EVENT
 from respraft.engine.numbers import parse_int64
 from respraft.engine.sliced_reads import read_all
-from respraft.keyspace.lists import List
+from respraft.keyspace.lists import CHUNK_ELEMENTS_MAX, List, Spend, spend_nothing
 from respraft.keyspace.record import LIST
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
@@ -126,10 +126,10 @@ def lpos(ctx: Context, args: list[bytes]) -> int | list[int] | None:
     rank, count, most = _parse_lpos_options(args)
     found = ctx.open(List, args[1])
     most = min(most or len(found), len(found))
-    ctx.spend(most // ELEMENTS_AT_ONCE)
+    spend = _begin_search(ctx, most)
     matches: list[int] = []
     skipped = abs(rank) - 1
-    for index in found.find(args[2], reverse=rank < 0, most=most):
+    for index in found.find(args[2], reverse=rank < 0, most=most, spend=spend):
         if skipped:
             skipped -= 1
             continue
@@ -165,8 +165,7 @@ def linsert(ctx: Context, args: list[bytes]) -> int:
     changed = ctx.open(List, key)
     if changed.empty:
         return 0
-    ctx.spend(len(changed) // ELEMENTS_AT_ONCE)
-    index = next(changed.find(pivot), None)
+    index = next(changed.find(pivot, spend=_begin_search(ctx, len(changed))), None)
     if index is None:
         return -1
     changed.insert(index + (where.upper() == b"AFTER"), element)
@@ -179,9 +178,9 @@ def lrem(ctx: Context, args: list[bytes]) -> int:
     """LREM key count element."""
     count = parse_int64(args[2])
     changed = ctx.open(List, args[1])
-    ctx.spend(len(changed) // ELEMENTS_AT_ONCE)
+    spend = _begin_search(ctx, len(changed))
     most = min(abs(count), len(changed)) if count else len(changed)
-    removed = changed.remove(args[3], most, reverse=count < 0)
+    removed = changed.remove(args[3], most, reverse=count < 0, spend=spend)
     if removed:
         ctx.spend(removed)
         ctx.save(args[1], changed, LIST_EVENT, "lrem")
@@ -322,6 +321,14 @@ def _move(
     else:
         ctx.save(source, origin, LIST_EVENT, popped)
     return element
+
+
+def _begin_search(ctx: Context, elements: int) -> Spend:
+    """Charge a search of so many elements, or return the function that charges each of its steps."""
+    if ctx.compat.charges_searched_chunks and elements > CHUNK_ELEMENTS_MAX:
+        return ctx.spend
+    ctx.spend(elements // ELEMENTS_AT_ONCE)
+    return spend_nothing
 
 
 def _index(found: List, text: bytes) -> int | None:

@@ -41,7 +41,7 @@ from respraft.keyspace.record import (
     Record,
 )
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
-from respraft.keyspace.sets import Set
+from respraft.keyspace.sets import PACKED_INTEGERS_MAX, Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.strings import length_of
 from respraft.rdb.dump import seal, unseal
@@ -297,13 +297,19 @@ def _create(ctx: Context, key: bytes, value: Value) -> None:
             ctx.save(key, new_list)
         case ValueKind.SET:
             new_set = ctx.open(Set, key)
-            for member in elements:
-                new_set.add(member)
+            if ctx.compat.changes_in_bulk and len(elements) > PACKED_INTEGERS_MAX:
+                new_set.fill(elements)
+            else:
+                for member in elements:
+                    new_set.add(member)
             ctx.save(key, new_set)
         case ValueKind.HASH:
             new_hash = ctx.open(Hash, key)
-            for name, content in zip(elements[::2], elements[1::2], strict=True):
-                new_hash.put(name, content)
+            if ctx.compat.changes_in_bulk:
+                new_hash.fill(elements)
+            else:
+                for name, content in zip(elements[::2], elements[1::2], strict=True):
+                    new_hash.put(name, content)
             ctx.save(key, new_hash)
         case ValueKind.SORTED_SET:
             new_sorted_set = ctx.open(SortedSet, key)

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
-from respraft.commands.keys import scan_elements
+from respraft.commands.keys import remove_all, scan_elements
 from respraft.engine.arguments import parse_from, parse_pop_count
 from respraft.engine.charges import spend_on_draws, spend_on_pops
 from respraft.engine.context import Context
@@ -49,7 +49,7 @@ def srem(ctx: Context, args: Args) -> int:
     """Remove members; return how many of them were there."""
     ctx.spend(len(args) - 2)
     changed = ctx.open(Set, args[1])
-    removed = sum(map(changed.remove, args[2:]))
+    removed = remove_all(ctx, changed, args[2:])
     if removed:
         ctx.save(args[1], changed, SET_EVENT, "srem")
     return removed
@@ -125,8 +125,7 @@ def spop(ctx: Context, args: Args) -> bytes | SetReply | None:
             changed.fill([])
         else:
             spend_on_pops(ctx, changed, len(members))
-            for member in members:
-                changed.remove(member)
+            remove_all(ctx, changed, members)
         ctx.save(args[1], changed, SET_EVENT, "spop")
     if len(args) == 3:
         return SetReply(members)

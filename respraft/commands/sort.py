@@ -1,8 +1,8 @@
 """SORT: orders the elements of a list, a set or a sorted set, by their value or by other keys."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from respraft.engine.context import Context
@@ -12,7 +12,7 @@ from respraft.engine.numbers import parse_int64, parse_limit
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.lists import List
 from respraft.keyspace.packed_scores import SCORE_BYTES
-from respraft.keyspace.record import HASH, LIST, SET, SORTED_SET, STRING
+from respraft.keyspace.record import HASH, LIST, SET, SORTED_SET, STRING, VALUE_AT
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error, wrong_type
@@ -51,7 +51,8 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     options = _parse(args)
     found = _sorted(ctx, args[1], options)
     ctx.budget.hold(len(found) * len(options.get) * _VALUE_BYTES)
-    values = [_value(ctx, pattern, element) for element in found for pattern in options.get or [_ELEMENT]]
+    columns = [_values(ctx, pattern, found) for pattern in options.get or [_ELEMENT]]
+    values = list(chain.from_iterable(zip(*columns, strict=True)) if len(columns) > 1 else columns[0])
     if options.target is None:
         return values
     replaced = ctx.delete(options.target)
@@ -108,13 +109,25 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
         ctx.spend(stop)
         return list(islice(elements, start, stop))
     ctx.spend(size)
-    weigh = _weight_of(ctx, options)
-    weights = [(weigh(element), element) for element in elements]
-    if not options.alphabetical or options.by is None:
-        weights.sort(reverse=options.descending)
-    else:
-        weights.sort(key=lambda each: each[0], reverse=options.descending)
-    return [element for _, element in weights[start:stop]]
+    items = list(elements)
+    values = _values(ctx, options.by or _ELEMENT, items)
+    if not options.alphabetical:
+        order = _order(list(map(_number, values)), items, descending=options.descending)
+    elif options.by is None:
+        return sorted(items, reverse=options.descending)[start:stop]
+    else:  # A missing key sorts first. Equal values leave their elements in the stored order.
+        texts = [b"" if value is None else b"+" + value for value in values]
+        order = sorted(range(size), key=texts.__getitem__, reverse=options.descending)
+    return [items[at] for at in order[start:stop]]
+
+
+def _order(weights: list[float], elements: list[bytes], *, descending: bool) -> list[int]:
+    """Return the positions of elements in the order of their weights, and then of the elements themselves."""
+    order = list(range(len(weights)))
+    if len(set(weights)) < len(weights):
+        order.sort(key=elements.__getitem__, reverse=descending)
+    order.sort(key=weights.__getitem__, reverse=descending)
+    return order
 
 
 def _elements(ctx: Context, key: bytes, kind: int, *, reverse: bool) -> tuple[int, Iterator[bytes]]:
@@ -132,35 +145,39 @@ def _elements(ctx: Context, key: bytes, kind: int, *, reverse: bool) -> tuple[in
     return len(ordered), entries
 
 
-def _weight_of(ctx: Context, options: _Options) -> Callable[[bytes], tuple[bool, float | bytes]]:
-    """Return the function that gives the sort key of an element. A missing key sorts first, or as 0."""
-
-    def weight(element: bytes) -> tuple[bool, float | bytes]:
-        value = element if options.by is None else _value(ctx, options.by, element)
-        if options.alphabetical:
-            return value is not None, value or b""
-        try:
-            return True, 0.0 if value is None else parse_limit(value)
-        except ReplyError:
-            raise ReplyError("ERR", "One or more scores can't be converted into double") from None
-
-    return weight
+def _number(value: bytes | None) -> float:
+    """Return the weight of a value. A missing key counts as 0."""
+    if value is None:
+        return 0.0
+    try:
+        return float(value) if value.isdigit() else parse_limit(value)
+    except ReplyError:
+        raise ReplyError("ERR", "One or more scores can't be converted into double") from None
 
 
-def _value(ctx: Context, pattern: bytes, element: bytes) -> bytes | None:
-    """Return the value of the key, or of the field `key->field`, that a pattern names for an element."""
+def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[bytes | None]:
+    """Yield the value of the key, or of the field `key->field`, that a pattern names for each element."""
     if pattern == _ELEMENT:
-        return element
-    ctx.budget.touch(len(pattern) + len(element))
+        yield from elements
+        return
     front, star, back = pattern.partition(b"*")
-    if not star:
-        return None
     key_end, arrow, name = back.partition(b"->")
     if not (arrow and name):
         key_end, name = back, b""
-    key = front + element + key_end
-    ctx.spend(1)
-    record = ctx.find(key)
-    if record is None or record.type != (HASH if name else STRING):
-        return None
-    return ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)
+    budget = ctx.budget
+    for element in elements:
+        budget.touch(len(pattern) + len(element))
+        if not star:
+            yield None
+            continue
+        key = front + element + key_end
+        budget.spend(1)
+        stored = ctx.data.get(key)
+        if stored is not None and stored[0] == STRING and not name:  # Neither a TTL nor a reference.
+            budget.spend_bytes(2 * len(stored))  # As below.
+            ctx.lookups.found += 2
+            yield stored[VALUE_AT:]
+        elif (record := ctx.find(key)) is None or record.type != (HASH if name else STRING):
+            yield None
+        else:
+            yield ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)

@@ -5,6 +5,7 @@ High is None if the range has no end.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import islice, takewhile
 from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
@@ -265,6 +266,9 @@ def _remove(ctx: Context, key: bytes, changed: SortedSet, start: int, stop: int,
         return 0
     if stop - start == len(changed):
         changed.clear()
+    elif ctx.compat.changes_in_bulk:
+        spend_on_ranks(ctx, changed, 3)
+        changed.cut(start, stop, partial(_spend_on_removal, ctx))
     else:
         ctx.spend(stop - start)
         spend_on_ranks(ctx, changed, 3)
@@ -273,6 +277,11 @@ def _remove(ctx: Context, key: bytes, changed: SortedSet, start: int, stop: int,
             changed.remove_entry(entry)
     ctx.save(key, changed, SORTED_SET_EVENT, event)
     return stop - start
+
+
+def _spend_on_removal(ctx: Context, members: int) -> None:
+    ctx.spend(members)
+    ctx.budget.spend_more(2 * members)
 
 
 # Ranges by score.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from respraft.commands.keys import scan_elements
+from respraft.commands.keys import remove_all, scan_elements
 from respraft.engine.arguments import parse_pop_count, parse_pop_options
 from respraft.engine.blocking import parse_timeout, waits_for
 from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
@@ -97,7 +97,7 @@ def zincrby(ctx: Context, args: list[bytes]) -> float | None:
 def zrem(ctx: Context, args: list[bytes]) -> int:
     """ZREM key member [member ...]."""
     changed = ctx.open(SortedSet, args[1])
-    removed = sum(map(changed.remove, args[2:]))
+    removed = remove_all(ctx, changed, args[2:])
     if removed:
         ctx.save(args[1], changed, SORTED_SET_EVENT, "zrem")
     return removed
@@ -311,7 +311,7 @@ def _take(
     ctx.spend(count)
     spend_on_ranks(ctx, changed, 4)
     spend_on_pops(ctx, changed, count)
-    popped = changed.pop(count, lowest=lowest)
+    popped = changed.pop(count, lowest=lowest, bulk=ctx.compat.changes_in_bulk)
     ctx.save(key, changed, SORTED_SET_EVENT, "zpopmin" if lowest else "zpopmax")
     return pairs_of(popped)
 

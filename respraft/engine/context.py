@@ -418,10 +418,14 @@ class Context:
             (self.data.rows(number), target.rows(copy)),
             (self.data.orders(number), target.orders(copy)),
         ):
+            keys: list[bytes] = []
+            values: list[bytes] = []
             for key, value in rows.items():
                 self.spend(1)
                 self.budget.spend_bytes(len(key) + len(value))
-                copies.put(key, value, new=True)
+                keys.append(key)
+                values.append(value)
+            copies.put_new(keys, values)
         return refer(ELEMENTS, copy)
 
     def _live(self, data: Database, key: bytes) -> bytes | None:

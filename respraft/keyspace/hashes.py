@@ -22,6 +22,7 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.hash_expiry import FieldExpiry
 from respraft.keyspace.member_rows import HEAD_BYTES, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, EMPTY, PAIR_BYTES
+from respraft.keyspace.ranks import are_many
 from respraft.keyspace.record import (
     ELEMENTS,
     HASH,
@@ -187,6 +188,11 @@ class Hash:
             new += self.put(flat[at], flat[at + 1])
         return new
 
+    def fill(self, flat: list[bytes]) -> None:
+        """Give a new hash alternating fields and values. Each field comes once."""
+        self._fill(dict(zip(flat[::2], flat[1::2], strict=True)), {})
+        self._choose_encoding(max(map(len, flat)))
+
     def remove(self, field: bytes) -> bool:
         """Remove a field; tell whether it was there."""
         if self.collection:
@@ -206,6 +212,17 @@ class Hash:
             expiries.pop(field, None)
             self._fill(fields, expiries)
         return True
+
+    def remove_many(self, fields: list[bytes]) -> int:
+        """Do what `remove` does for each field; return how many were there. That gives other rows."""
+        if not (self.collection and self.first_expiry == NEVER and are_many(len(fields), self.places)):
+            return sum([self.remove(field) for field in fields])
+        removed = self._elements.remove_many(fields)
+        if not self._elements.count:
+            self._fill({}, {})
+        else:
+            self._shrink()
+        return removed
 
     # All fields.
 

@@ -18,7 +18,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import ClassVar, Final
+from typing import ClassVar, Final, TypeAlias
 
 from respraft.keyspace import list_chunks
 from respraft.keyspace.database import Database
@@ -46,12 +46,22 @@ WEIGHED_BYTES_MAX: Final = 512 << 10
 ELEMENTS_PER_WORK: Final = 8
 """Copying so many elements costs as much as changing one."""
 
+CHANGE_WORK: Final = 15
+"""Removing elements from the middle of a chunk costs as much as changing this many elements."""
+
 PAGE_WORK: Final = 30
 """Dropping the chunks of a page of the index as a range costs as much as changing this many elements."""
 
 _EMPTY: Final = b"\0"
 _head: Final = struct.Struct(">QQQ")
 _number: Final = struct.Struct(">Q").pack
+
+Spend: TypeAlias = Callable[[int], None]
+"""Called with the work of each step before it is done. It may raise."""
+
+
+def spend_nothing(_work: int) -> None:
+    """Allow any work."""
 
 
 class List:
@@ -164,24 +174,20 @@ class List:
                 return
             skipped = 0
 
-    def find(self, element: bytes, *, reverse: bool = False, most: int | None = None) -> Iterator[int]:
+    def find(self, element: bytes, *, reverse: bool = False, most: int | None = None, spend: Spend = spend_nothing) -> Iterator[int]:
         """Yield the indexes of all elements that equal `element`; with `reverse` the last one first.
 
         `most` limits the search to this many elements. The list must not change meanwhile.
         """
         stop = self._size if most is None else min(most, self._size)
-        seen = 0
-        for _, _, count, found in self._search(element, reverse=reverse):
+        for _, _, seen, count, found in self._search(element, stop, spend, reverse=reverse):
             for index in found:
                 distance = seen + (count - 1 - index if reverse else index)
                 if distance >= stop:
                     return
                 yield self._size - 1 - distance if reverse else distance
-            seen += count
-            if seen >= stop:
-                return
 
-    def remove(self, element: bytes, count: int, *, reverse: bool = False) -> int:
+    def remove(self, element: bytes, count: int, *, reverse: bool = False, spend: Spend = spend_nothing) -> int:
         """Remove the first (`reverse`: last) `count` occurrences of `element`; return how many."""
         if not self.collection:
             found = list(islice(self.find(element, reverse=reverse), count))
@@ -192,12 +198,12 @@ class List:
             return len(found)
         affected: list[tuple[Place, bytes, list[int]]] = []
         left = count
-        for place, name, _, found in self._search(element, reverse=reverse):
-            if found:
-                affected.append((place, name, found[:left]))
-                left -= len(affected[-1][2])
-                if not left:
-                    break
+        for place, name, _, _, found in self._search(element, self._size, spend, reverse=reverse):
+            spend(CHANGE_WORK)
+            affected.append((place, name, found[:left]))
+            left -= len(affected[-1][2])
+            if not left:
+                break
         if not reverse:
             affected.reverse()  # The last place first: removing a chunk moves those after it.
         for place, name, found in affected:
@@ -225,11 +231,8 @@ class List:
         else:
             self._keep_copy(start, stop)
 
-    def cut(self, start: int, stop: int, spend: Callable[[int], None]) -> None:
-        """Do what `trim` does, with little work however many elements stay or go. That gives other rows.
-
-        `spend` is called with the work of each step before it is done. It may raise.
-        """
+    def cut(self, start: int, stop: int, spend: Spend) -> None:
+        """Do what `trim` does, with little work however many elements stay or go. That gives other rows."""
         stop = min(stop, self._size)
         kept = stop - start
         most_go = self._size - kept > max(kept, CHUNK_ELEMENTS_MAX)
@@ -306,7 +309,7 @@ class List:
         self.clear()
         self.fill(kept)
 
-    def _cut_end(self, count: int, spend: Callable[[int], None], *, front: bool) -> None:
+    def _cut_end(self, count: int, spend: Spend, *, front: bool) -> None:
         """Remove elements at one end of the chunks. The list has more than that."""
         if not count:
             return
@@ -321,7 +324,7 @@ class List:
             spend(count // ELEMENTS_PER_WORK)
             self._pop_chunk(count, front=front)
 
-    def _drop_chunks(self, start: int, count: int, spend: Callable[[int], None]) -> None:
+    def _drop_chunks(self, start: int, count: int, spend: Spend) -> None:
         """Remove the chunks that have exactly the `count` elements from index `start` on."""
         counts = self._counts
         dropped_bytes = self._weigh(start, start + count, spend)
@@ -336,7 +339,7 @@ class List:
         self._size -= count
         self._describe()
 
-    def _delete_chunks(self, names: list[bytes], spend: Callable[[int], None]) -> None:
+    def _delete_chunks(self, names: list[bytes], spend: Spend) -> None:
         """Delete rows, whose names are in order. Pushes at one end give long runs of consecutive numbers."""
 
         def missing_before(at: int) -> int:
@@ -356,7 +359,7 @@ class List:
         spend(len(single) // 2)
         self._rows.delete_all(single)
 
-    def _weigh(self, start: int, stop: int, spend: Callable[[int], None]) -> int:
+    def _weigh(self, start: int, stop: int, spend: Spend) -> int:
         """Return the bytes of the elements in the chunks of some indexes; -1 if that is too much to read."""
         if stop - start > WEIGHED_ELEMENTS_MAX:
             return -1
@@ -460,24 +463,39 @@ class List:
             counts.remove(following)
             counts.change(place, added)
 
-    def _search(self, element: bytes, *, reverse: bool) -> Iterator[tuple[Place, bytes, int, list[int]]]:
-        """Yield place, name and size of each chunk, and the indexes of `element` in it."""
+    def _search(
+        self, element: bytes, most: int, spend: Spend, *, reverse: bool
+    ) -> Iterator[tuple[Place, bytes, int, int, list[int]]]:
+        """Search the chunks of the first `most` elements.
+
+        Yields:
+            For each chunk that has `element`: its place and name, the elements that were searched before it,
+            its own elements, and the indexes of `element` in it.
+        """
         if not self.collection:
             chunk_list: Iterator[tuple[Place, bytes, int]] = iter([((0, 0), b"", self._size)])
         else:
             chunk_list = self._counts.walk(self._counts.last() if reverse else (0, 0), reverse=reverse)
+        budget, seen, sought = self._database.budget, 0, list_chunks.pack([element])
         for place, name, count in chunk_list:
+            spend(2)
             chunk = self._chunk(name) if self.collection else self.value[1:]
-            self._database.budget.touch(len(chunk))
-            found = list_chunks.find(chunk, element) if len(element) < len(chunk) else []
-            yield place, name, count, found[::-1] if reverse else found
+            budget.touch(len(chunk))
+            if chunk.find(sought) >= 0:
+                spend(count // ELEMENTS_PER_WORK)
+                found = list_chunks.find(chunk, element)
+                if found:
+                    yield place, name, seen, count, found[::-1] if reverse else found
+            seen += count
+            if seen >= most:
+                return
 
     def _shrink(self) -> None:
         """Move a list that has become small back into its record."""
         if not self._size:
             self.clear()
         elif self.collection and self._size <= PACKED_AGAIN_MAX and self._bytes <= CHUNK_BYTES_MAX // 4:
-            size = self._weigh(0, self._size, _spend_nothing)  # `_bytes` may be an estimate.
+            size = self._weigh(0, self._size, spend_nothing)  # `_bytes` may be an estimate.
             if 0 <= size <= CHUNK_BYTES_MAX // 4:
                 self.fill(list(self.elements()))
             else:
@@ -487,10 +505,6 @@ class List:
     def _describe(self) -> None:
         self._bytes = max(self._bytes, 0)  # It may be an estimate.
         self.value = _head.pack(self._size, self._bytes, self._next)
-
-
-def _spend_nothing(_work: int) -> None:
-    """Allow any work."""
 
 
 def _fits(elements: list[bytes]) -> bool:

@@ -22,6 +22,9 @@ HEAD_BYTES: Final = 16
 _GET_COST: Final = 4
 """One point lookup costs as much as iterating over this many rows."""
 
+_SCANNED_KEYS_MIN: Final = 10_000
+"""Fewer rows are looked up, and then stay in the cache for the next command."""
+
 MANY: Final = 16
 """From this many new rows on, the rank index is updated in one batch."""
 
@@ -60,11 +63,9 @@ class MemberRows:
 
     def fill(self, pairs: list[tuple[bytes, bytes]]) -> None:
         """Add the first elements. Each name comes once, and there is at least one."""
-        keys: list[bytes] = []
-        for name, value in pairs:
-            keys.append(placed(name))
-            self._rows.put(keys[-1], value, new=True)
-            self.size += len(name) + len(value)
+        keys, values = all_placed([name for name, _ in pairs]), [value for _, value in pairs]
+        self._rows.put_new(keys, values)
+        self.size += sum(map(len, keys)) - PLACE_BYTES * len(keys) + sum(map(len, values))
         self.count = len(keys)
         self._ranks.create(sorted(keys))
 
@@ -109,16 +110,17 @@ class MemberRows:
             return sum([self.put(name, value) is None for name, value in pairs.items()])
         keys = all_placed(list(pairs))
         new: list[bytes] = []
+        new_values: list[bytes] = []
         for key, value, old in zip(keys, pairs.values(), self._values(keys), strict=True):
             if old is None:
                 new.append(key)
+                new_values.append(value)
                 self.size += len(key) - PLACE_BYTES + len(value)
-            else:
+            elif old != value:
                 self.size += len(value) - len(old)
-            if old != value:
-                self._rows.put(key, value, new=old is None)
-        new.sort()
-        self._ranks.add_many(new)
+                self._rows.put(key, value)
+        self._rows.put_new(new, new_values)
+        self._ranks.add_many(sorted(new))
         self.count += len(new)
         return len(new)
 
@@ -132,6 +134,20 @@ class MemberRows:
             self.count -= 1
             self.size -= len(name) + len(old)
         return old
+
+    def remove_many(self, names: list[bytes]) -> int:
+        """Remove elements; return how many were there. If none is left, the rows must not be used again."""
+        sought = sorted(set(all_placed(names)))
+        keys: list[bytes] = []
+        for key, value in zip(sought, self._values(sought), strict=True):
+            if value is not None:
+                keys.append(key)
+                self.size -= len(key) - PLACE_BYTES + len(value)
+        self.count -= len(keys)
+        if keys and self.count:
+            self._rows.delete_all(keys)
+            self._ranks.discard_many(keys)
+        return len(keys)
 
     def items(self, place: int = 0) -> Iterator[tuple[bytes, bytes]]:
         """Yield name and value of each element, from a place on. Nothing may change meanwhile."""
@@ -153,7 +169,20 @@ class MemberRows:
         return scan_rows(self._rows, cursor, count)
 
     def _values(self, keys: list[bytes]) -> Iterable[bytes | None]:
-        return self._rows.get_many(keys) if self.size <= AT_ONCE_BYTES_MAX else map(self._rows.get, keys)
+        if self.size > AT_ONCE_BYTES_MAX:
+            return map(self._rows.get, keys)
+        return values_of(self._rows, keys, self.count)
+
+
+def values_of(rows: Rows, keys: list[bytes], count: int) -> list[bytes | None]:
+    """Return the values of some of `count` rows, which are small together. It may read all rows."""
+    if len(keys) * _GET_COST < count or len(keys) < _SCANNED_KEYS_MIN:
+        return rows.get_many(keys)
+    found: dict[bytes, bytes | None] = dict.fromkeys(keys)
+    for key, value in rows.items(held=False):
+        if key in found:
+            found[key] = value
+    return [found[key] for key in keys]
 
 
 def scan_rows(rows: Rows, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:

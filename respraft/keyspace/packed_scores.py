@@ -32,8 +32,7 @@ def encode_score(score: float) -> bytes:
     """Return 8 bytes that sort as scores do. -0 becomes 0, and NaN is not allowed."""
     assert score == score, "NaN is no score"
     if score >= 0:
-        packed = _double.pack(score + 0.0)
-        return bytes((packed[0] | 0x80,)) + packed[1:]
+        return _double.pack(-(score + 0.0))  # Only the sign differs.
     return _double.pack(score).translate(_INVERTED)
 
 

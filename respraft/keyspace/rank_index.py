@@ -63,6 +63,13 @@ class RankIndex:
         sums = [sum(counts[start : start + PAGE_PARTS]) for start in starts]
         self._put_pages(list(range(len(starts))), sums, [names[start] for start in starts])
 
+    def recreate(self, names: list[bytes], counts: list[int]) -> None:
+        """Give the sequence other parts, at least one."""
+        for number in self._all_pages()[0]:
+            if number * PAGE_PARTS >= len(names):
+                self._delete_page(number.to_bytes(4, "big"))
+        self.create(names, counts)
+
     # Finding parts.
 
     def find(self, key: bytes) -> Place:

@@ -27,9 +27,19 @@ PART_ROWS_MAX: Final = 128
 PART_ROWS_MIN: Final = 32
 """A part with fewer rows joins the next one, if both together are small enough."""
 
+DISCARDED_MIN: Final = 64
+ROWS_PER_DISCARDED: Final = 1000
+"""`discard_many` writes all counts anew. That pays from so many rows on, and from one in so many."""
+
+
+def are_many(discarded: int, size: int) -> bool:
+    """Tell whether `discard_many` is quicker than `discard` for so many of `size` rows."""
+    return discarded >= DISCARDED_MIN and discarded * ROWS_PER_DISCARDED >= size
+
 
 class Ranks:
-    """The owner of the map calls `add` or `add_many` for new rows, and `discard` for deleted ones."""
+    """The owner of the map calls `add` or `add_many` for new rows, and `discard` or `discard_many` for
+    deleted ones."""
 
     __slots__ = ("_counts", "_rows")
 
@@ -88,6 +98,22 @@ class Ranks:
                 self._join(place, count)
             else:
                 self._remove(place)
+
+    def discard_many(self, keys: list[bytes]) -> None:
+        """Stop counting deleted rows, whose keys are in order. Other rows are left."""
+        old = [(name, count) for _, name, count in self._counts.walk((0, 0))]
+        starts = [0, *[bisect_left(keys, name) for name, _ in old[1:]], len(keys)]
+        left = [count - (starts[part + 1] - starts[part]) for part, (_, count) in enumerate(old)]
+        last = max([part for part, count in enumerate(left) if count])
+        names: list[bytes] = []
+        counts: list[int] = []
+        for part, count in enumerate(left[: last + 2]):
+            if len(counts) > 1 and part < last and counts[-1] + count <= PART_ROWS:  # See `_join`.
+                counts[-1] += count
+            elif count or part > last:  # See `_remove`.
+                names.append(old[part][0])
+                counts.append(count)
+        self._counts.recreate(names, counts)
 
     def move(self, old: bytes, new: bytes) -> None:
         """Count the new row in place of one that was deleted."""

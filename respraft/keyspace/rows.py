@@ -72,7 +72,7 @@ class _Changes:
 
     def __init__(self, rows: "Rows", recent: WriteBuffer, keys: list[bytes]) -> None:
         self._rows = rows
-        self._keys = keys
+        self._keys = list(keys)
         self._before = {key: recent.rows[key] for key in keys if key in recent.rows} if recent.rows else {}
         self._created = recent.created.intersection(self._before)
 
@@ -296,16 +296,19 @@ class Rows:
     def undo_drop_range(self) -> None:
         """Undo the last `drop_range` for the rows that had no recent change."""
         self._recent.ranges.pop()
+        self._recent.blanks.clear()
         self.forget(len(self._read))
 
     def put_new(self, keys: list[bytes], values: list[bytes]) -> None:
-        """Create rows of a collection that are not there, as the caller knows. It leaves `keys` unchanged."""
+        """Create rows of a collection that are not there, as the caller knows."""
+        if not keys:
+            return
         self.budget.write(self.prefix, b"", sum(map(len, keys)) + sum(map(len, values)), new=True)
         self._begin_changes(keys)
         self.create_many(keys, values)
 
     def delete_all(self, keys: list[bytes]) -> None:
-        """Delete rows of a collection that are there, as the caller knows. It leaves `keys` unchanged."""
+        """Delete rows of a collection that are there, as the caller knows."""
         for key in keys:
             if len(key) > SMALL_ROW_BYTES:
                 self.budget.write(self.prefix, key, len(key), new=False)
@@ -318,6 +321,7 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
+        recent.blanks.clear()
         keys = list(rows)
         before = list(map(recent.rows.get, keys, repeat(UNKNOWN)))
         if UNKNOWN in before:
@@ -336,6 +340,7 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
+        recent.blanks.clear()
         coming = [key for key in keys if key not in recent.rows]
         self._drop_read(coming)
         recent.add_keys(coming)
@@ -391,6 +396,7 @@ class Rows:
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Undo one change."""
         recent = self._recent
+        recent.blanks.clear()
         if before is UNKNOWN:
             if recent.rows.pop(key, UNKNOWN) is not UNKNOWN:
                 recent.discard_key(key)
@@ -481,6 +487,8 @@ class Rows:
             tally.changed[self] = None
         before = rows.get(key, UNKNOWN)
         created = before is not UNKNOWN and key in recent.created
+        if recent.blanks and value is not None and (before is None or before is UNKNOWN):
+            recent.note_row(key)
         if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
             self._journal.append((self, key, before, created))
         if before is UNKNOWN:
@@ -642,6 +650,11 @@ class Rows:
     ) -> Iterator[tuple[bytes, bytes]]:
         """Merge changed rows with those of the store. Without `values`, those of the store are empty."""
         over, hidden = self._not_written()
+        asked = high if reverse else low
+        if self._recent.blanks:
+            low, high = self._recent.skip_blank(low, high, reverse=reverse)
+            if high is not None and high <= low:
+                return iter(())
         stored: Iterator[tuple[bytes, bytes]] = iter(())
         if not hidden and _has_ranges(over):
             parts = [
@@ -651,7 +664,14 @@ class Rows:
             stored = chain.from_iterable(parts[::-1] if reverse else parts)
         elif not hidden:
             stored = self._stored(low, high, reverse=reverse, values=values)
-        return self._merge(over, stored, low, high, reverse=reverse)
+        rows = self._merge(over, stored, low, high, reverse=reverse)
+        passed = self.budget.passed
+        first = next(rows, None)
+        if first is None:
+            return rows
+        if self.budget.passed > passed:
+            self._recent.blanks[reverse] = (first[0] + b"\0", asked) if reverse else (asked or b"", first[0])
+        return chain((first,), rows)
 
     def _merge(
         self,

@@ -17,6 +17,7 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.intset import INTEGER_BYTES
 from respraft.keyspace.member_rows import MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, PAIR_BYTES
+from respraft.keyspace.ranks import are_many
 from respraft.keyspace.record import SET
 
 PACKED_MEMBERS_MAX: Final = 128
@@ -132,8 +133,7 @@ class Set:
         if self.collection:
             if self._elements.remove(member) is None:
                 return False
-            if self._elements.count <= PACKED_AGAIN_MAX and self._elements.size <= PACKED_BYTES_MAX // 4:
-                self._fill(list(self.members()))
+            self._shrink()
             return True
         at = self._find(member)
         if at == ABSENT:
@@ -143,6 +143,17 @@ class Set:
         return True
 
     # Many members.
+
+    def remove_many(self, members: list[bytes]) -> int:
+        """Do what `remove` does for each member; return how many were there. That gives other rows."""
+        if not (self.collection and are_many(len(members), len(self))):
+            return sum([self.remove(member) for member in members])
+        removed = self._elements.remove_many(members)
+        if not self._elements.count:
+            self.fill([])
+        else:
+            self._shrink()
+        return removed
 
     def contains_each(self, members: list[bytes]) -> list[bool]:
         """Tell for each member whether it is there."""
@@ -179,6 +190,11 @@ class Set:
             return 0, list(self.members())
         cursor, found = self._elements.scan(cursor, count)
         return cursor, [member for member, _ in found]
+
+    def _shrink(self) -> None:
+        """Move a set that has become small back into its record."""
+        if self._elements.count <= PACKED_AGAIN_MAX and self._elements.size <= PACKED_BYTES_MAX // 4:
+            self._fill(list(self.members()))
 
     def _find(self, member: bytes) -> int:
         """Return where a member lies in the packed ones, or ABSENT."""

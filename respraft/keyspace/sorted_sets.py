@@ -16,21 +16,22 @@ do.
 
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import itemgetter
 from typing import ClassVar, Final
 
 from respraft.keyspace import packed_scores as scores
 from respraft.keyspace.database import Database
-from respraft.keyspace.member_rows import scan_rows
+from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, scan_rows, values_of
 from respraft.keyspace.packed_scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
-from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks
+from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks, are_many
 from respraft.keyspace.record import (
     SORTED_SET,
     all_placed,
     placed,
 )
+from respraft.keyspace.rows import RANGE_ROWS_MIN
 
 PACKED_MEMBERS_MAX: Final = 128
 """A sorted set with more members has rows."""
@@ -158,19 +159,21 @@ class SortedSet:
             self._ranks.discard(entry)
             self._size -= 1
             self._bytes -= len(member)
-            if self._size <= PACKED_AGAIN_MAX and self._bytes <= PACKED_BYTES_MAX // 4:
-                self._fill(list(self.entries()))
-            else:
-                self._describe()
+            self._shrink()
         else:
             self._packed = scores.remove(self._packed, scores.find(self._packed, member))
             self.value = self._flags + self._packed
 
-    def pop(self, count: int, *, lowest: bool) -> list[bytes]:
-        """Remove the first `count` members, or the last ones, and return their entries."""
+    def pop(self, count: int, *, lowest: bool, bulk: bool = False) -> list[bytes]:
+        """Remove the first `count` members, or the last ones, and return their entries.
+
+        `bulk` is quicker for many members. That gives other rows.
+        """
         popped = list(islice(self.entries(reverse=not lowest), count))
         if len(popped) == len(self):
             self.clear()
+        elif bulk and self.collection and are_many(len(popped), self._size):
+            self._remove_rows(popped if lowest else popped[::-1], consecutive=True)
         else:
             for entry in popped:
                 self.remove_entry(entry)
@@ -188,12 +191,45 @@ class SortedSet:
             changed += old is not None and old != scores[at]
         return changed
 
+    def remove_many(self, members: list[bytes]) -> int:
+        """Do what `remove` does for each member; return how many were there. That gives other rows."""
+        if not (self.collection and are_many(len(members), self._size)):
+            return sum([self.remove(member) for member in members])
+        sought = list(dict.fromkeys(members))
+        found = zip(sought, self._score_rows(sought), strict=True)
+        entries = sorted([score + member for member, score in found if score is not None])
+        if len(entries) == self._size:
+            self.clear()
+        elif entries:
+            self._remove_rows(entries, consecutive=False)
+        return len(entries)
+
+    def cut(self, start: int, stop: int, spend: Callable[[int], None]) -> None:
+        """Remove the members between two positions. Others stay.
+
+        `spend` is called with the number of members that it touches: those that go, or the few that stay.
+        """
+        size = len(self)
+        kept = size - (stop - start)
+        many = self.collection and are_many(stop - start, size)
+        if many and 2 * kept <= stop - start and self._bytes * kept <= AT_ONCE_BYTES_MAX * size:
+            spend(2 * kept)
+            behind = self._entries_between(stop, size)
+            self._fill(self._entries_between(0, start) + behind)
+            return
+        spend(stop - start)
+        entries = self._entries_between(start, stop)
+        if many:
+            self._remove_rows(entries, consecutive=True)
+        else:
+            for entry in entries:
+                self.remove_entry(entry)
+
     def scores(self, members: list[bytes]) -> list[float | None]:
         """Return the score of each member; None if it is not there."""
         if self.collection:
             self._database.budget.touch(sum(map(len, members)))
-            found = self._members.get_many(all_placed(members))
-            return [None if score is None else decode_score(score) for score in found]
+            return [None if score is None else decode_score(score) for score in self._score_rows(members)]
         if len(members) == 1:
             return [self.score(members[0])]
         known = {entry[SCORE_BYTES:]: decode_score(entry) for entry in scores.unpack(self._packed)}
@@ -309,9 +345,7 @@ class SortedSet:
             return
         self.collection = self._database.create()
         self._open_rows()
-        for entry in entries:
-            self._members.put(placed(entry[SCORE_BYTES:]), entry[:SCORE_BYTES], new=True)
-            self._orders.put(entry, b"", new=True)
+        self._create_rows(entries)
         self._ranks.create(entries)
         self._size = len(entries)
         self._bytes = size
@@ -364,21 +398,52 @@ class SortedSet:
         """Do what `put_all` does. New members are counted all at once."""
         new: list[bytes] = []
         changed = 0
-        for member, old in zip(scores, self._members.get_many(all_placed(list(scores))), strict=True):
+        for member, old in zip(scores, self._score_rows(list(scores)), strict=True):
             if old is None:
                 new.append(encode_score(scores[member]) + member)
             else:
                 changed += self.put(member, scores[member]) != scores[member]
-        for entry in new:
-            self._members.put(placed(entry[SCORE_BYTES:]), entry[:SCORE_BYTES], new=True)
-            self._orders.put(entry, b"", new=True)
         new.sort()
+        self._create_rows(new)
         self._ranks.add_many(new)
         self._size += len(new)
         self._bytes += sum(map(len, new)) - SCORE_BYTES * len(new)
         self._choose_encoding(max(map(len, new), default=0) - SCORE_BYTES, self._size)
         self._describe()
         return changed
+
+    def _score_rows(self, members: list[bytes]) -> list[bytes | None]:
+        """Return the encoded score of each member; None if it is not there."""
+        if self._bytes > AT_ONCE_BYTES_MAX:
+            return self._members.get_many(all_placed(members))
+        return values_of(self._members, all_placed(members), self._size)
+
+    def _entries_between(self, start: int, stop: int) -> list[bytes]:
+        return list(islice(self.entries_from(start), stop - start)) if start < stop else []
+
+    def _create_rows(self, entries: list[bytes]) -> None:
+        members = all_placed(scores.members_of(entries))
+        self._members.put_new(members, [entry[:SCORE_BYTES] for entry in entries])
+        self._orders.put_new(entries, [b""] * len(entries))
+
+    def _remove_rows(self, entries: list[bytes], *, consecutive: bool) -> None:
+        """Remove members that are there, in order. Others stay."""
+        self._members.delete_all(all_placed(scores.members_of(entries)))
+        if consecutive and len(entries) >= RANGE_ROWS_MIN:
+            self._orders.drop_range(entries[0], entries[-1] + b"\0")
+        else:
+            self._orders.delete_all(entries)
+        self._ranks.discard_many(entries)
+        self._size -= len(entries)
+        self._bytes -= sum(map(len, entries)) - SCORE_BYTES * len(entries)
+        self._shrink()
+
+    def _shrink(self) -> None:
+        """Move a sorted set that has become small back into its record."""
+        if self._size <= PACKED_AGAIN_MAX and self._bytes <= PACKED_BYTES_MAX // 4:
+            self._fill(list(self.entries()))
+        else:
+            self._describe()
 
     def _open_rows(self) -> None:
         self._members = self._database.rows(self.collection)

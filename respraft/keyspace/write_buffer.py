@@ -24,7 +24,18 @@ class StoreWrite:
 class WriteBuffer:
     """What one write changes in one map."""
 
-    __slots__ = ("_order", "clears", "copies", "created", "hides", "placed", "ranges", "rows", "write")
+    __slots__ = (
+        "_order",
+        "blanks",
+        "clears",
+        "copies",
+        "created",
+        "hides",
+        "placed",
+        "ranges",
+        "rows",
+        "write",
+    )
 
     def __init__(self, *, placed: bool, hides: bool = False, clears: bool = False) -> None:
         self.placed = placed
@@ -37,6 +48,9 @@ class WriteBuffer:
         """No row below counts with low <= key < high. The store deletes these before it gets `rows`."""
         self.copies: dict[bytes, list[int]] = {}
         """Where the journal may have old values of a row (`Rows._needs_copy`)."""
+        self.blanks: dict[bool, tuple[bytes, bytes | None]] = {}
+        """Ranges in which the map has no row, with low <= key < high: the deleted rows at which the last
+        iteration has begun, forwards (False) and backwards. So a queue passes over each of them once."""
         self.hides = hides
         """True: no row below counts."""
         self.clears = clears
@@ -63,6 +77,21 @@ class WriteBuffer:
         if self._order is not None:
             for key in keys:
                 self._order.add(placed(key) if self.placed else key)
+
+    def note_row(self, key: bytes) -> None:
+        """Note that a row may have come into being."""
+        key = placed(key) if self.placed else key
+        for reverse, (low, high) in list(self.blanks.items()):
+            if low <= key and (high is None or key < high):
+                self.blanks[reverse] = (key + b"\0", high) if reverse else (low, key)
+
+    def skip_blank(self, low: bytes, high: bytes | None, *, reverse: bool) -> tuple[bytes, bytes | None]:
+        """Return a range without the blank at which an iteration over it begins."""
+        start, end = self.blanks.get(reverse, (b"", b""))
+        if reverse:
+            begins_inside = end is None or (high is not None and high <= end)
+            return low, start if begins_inside and (high is None or start < high) else high
+        return end if end is not None and start <= low < end else low, high
 
     def expect(self, count: int) -> None:
         """Note that `rows` gets or loses so many keys. Sorting all keys again may be cheaper then."""

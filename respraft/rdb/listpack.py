@@ -20,7 +20,14 @@ ELEMENTS_UNKNOWN: Final = 0xFFFF
 
 _BYTES: Final = [bytes((number,)) for number in range(1 << 7)]
 
+_SMALL_INTEGERS: Final = [byte + b"\1" for byte in _BYTES]
+_DIGITS: Final = [b"%d" % number for number in range(len(_BYTES))]
+
+_CHARGED_AT_ONCE: Final = 256
+"""Elements of a listpack that are read before they are charged."""
+
 _INT_BYTES: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
+_INT_FORMS: Final = [(bytes((kind,)), width, 1 << 8 * width - 1) for kind, width in _INT_BYTES.items()]
 _ZIPLIST_INT_BYTES: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
 
 
@@ -31,6 +38,11 @@ def encode_listpack(elements: Iterable[bytes | int]) -> bytes:
 
 def encode_element(element: bytes | int) -> bytes:
     """Return one element as it lies in a listpack."""
+    if isinstance(element, int):
+        if 0 <= element < len(_BYTES):
+            return _SMALL_INTEGERS[element]
+    elif len(element) < 1 << 6 and element >= b":":  # It begins with no digit or sign.
+        return b"%c%b%c" % (0x80 | len(element), element, len(element) + 1)
     encoded = _encode_form(element)
     length = len(encoded)
     return encoded + (_BYTES[length] if length < len(_BYTES) else _length_behind(length))
@@ -50,12 +62,28 @@ def decode_listpack(data: bytes, spend: Spend) -> list[bytes]:
         raise BadValue("a listpack has another length than it says")
     count = int.from_bytes(reader.take(2), "little")
     elements: list[bytes] = []
-    while (first := reader.byte()) != 0xFF:
-        spend(1)
-        left = reader.left
-        elements.append(_decode_element(reader, first))
-        reader.take(len(_length_behind(1 + left - reader.left)))
-    if reader.left or count not in (len(elements), ELEMENTS_UNKNOWN):
+    at, end, unpaid = 6, len(data), 0
+    try:
+        while at < end and (first := data[at]) != 0xFF:
+            if unpaid == _CHARGED_AT_ONCE:
+                unpaid = 0
+                spend(_CHARGED_AT_ONCE)
+            unpaid += 1
+            if first < 0x80:
+                elements.append(_DIGITS[first])
+                at += 2
+            elif first < 0xC0:
+                elements.append(data[at + 1 : at + 1 + (first & 63)])
+                at += 2 + (first & 63)
+            else:
+                element, length = _decode_long_element(data, at)
+                elements.append(element)
+                at += length + (1 if length < len(_BYTES) else len(_length_behind(length)))
+    finally:
+        spend(unpaid)
+    if at >= end:
+        raise BadValue("it ends too early")
+    if at + 1 < end or count not in (len(elements), ELEMENTS_UNKNOWN):
         raise BadValue("a listpack has another number of elements than it says")
     return elements
 
@@ -132,9 +160,9 @@ def _encode_integer(number: int) -> bytes:
         return _BYTES[number]
     if -(1 << 12) <= number < 1 << 12:
         return (0xC000 | number & 0x1FFF).to_bytes(2, "big")
-    for kind, width in _INT_BYTES.items():
-        if -(1 << 8 * width - 1) <= number < 1 << 8 * width - 1:
-            return bytes((kind,)) + number.to_bytes(width, "little", signed=True)
+    for form, width, bound in _INT_FORMS:
+        if -bound <= number < bound:
+            return form + number.to_bytes(width, "little", signed=True)
     raise AssertionError(f"{number} needs more than 64 bits")
 
 
@@ -148,20 +176,21 @@ def _length_behind(length: int) -> bytes:
     return bytes((groups[-1], *(group | 128 for group in reversed(groups[:-1]))))
 
 
-def _decode_element(reader: Reader, first: int) -> bytes:
-    if first < 0x80:
-        return b"%d" % first
-    if first < 0xC0:
-        return reader.take(first & 63)
-    if first < 0xE0:
-        number = (first & 31) << 8 | reader.byte()
-        return b"%d" % (number - (1 << 13) if number >> 12 else number)
-    if first < 0xF0:
-        return reader.take((first & 15) << 8 | reader.byte())
-    if first == 0xF0:
-        return reader.take(int.from_bytes(reader.take(4), "little"))
+def _decode_long_element(data: bytes, at: int) -> tuple[bytes, int]:
+    """Return an element whose form takes more than one byte, and its length. It may end behind the data."""
+    first = data[at]
     if first in _INT_BYTES:
-        return b"%d" % int.from_bytes(reader.take(_INT_BYTES[first]), "little", signed=True)
+        length = 1 + _INT_BYTES[first]
+        return b"%d" % int.from_bytes(data[at + 1 : at + length], "little", signed=True), length
+    if first < 0xE0:
+        number = int.from_bytes(data[at : at + 2], "big") & 0x1FFF
+        return b"%d" % (number - (1 << 13) if number >> 12 else number), 2
+    if first < 0xF0:
+        length = 2 + (int.from_bytes(data[at : at + 2], "big") & 0xFFF)
+        return data[at + 2 : at + length], length
+    if first == 0xF0:
+        length = 5 + int.from_bytes(data[at + 1 : at + 5], "little")
+        return data[at + 5 : at + length], length
     raise BadValue(f"a listpack has an element of the unknown form {first:#x}")
 
 

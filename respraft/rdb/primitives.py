@@ -26,6 +26,11 @@ Spend: TypeAlias = Callable[[int], None]
 """Called with a number of elements before they are read. It may raise, so that a small payload that is
 decompressed to a huge value costs little."""
 
+_SHORT_BYTES: Final = 1 << 6
+"""A lower length takes one byte."""
+
+_SHORT: Final = [bytes((length,)) for length in range(_SHORT_BYTES)]
+
 _INTEGERS: Final = ((0xC0, "<b", 1 << 7), (0xC1, "<h", 1 << 15), (0xC2, "<i", 1 << 31))
 
 
@@ -83,13 +88,32 @@ class Reader:
         self.spend(count)
         return count
 
+    def strings(self, count: int, *, fixed_bytes: int = 0) -> list[bytes]:
+        """Return many strings. With `fixed_bytes`, so many bytes follow each one, and are returned too."""
+        found: list[bytes] = []
+        data, at = self._data, self._at
+        safe = len(data) - _SHORT_BYTES - fixed_bytes
+        for _ in range(count):
+            if at < safe and (length := data[at]) < _SHORT_BYTES:
+                at += 1 + length
+                found.append(data[at - length : at])
+            else:
+                self._at = at
+                found.append(self.string())
+                at = self._at
+            if fixed_bytes:
+                at += fixed_bytes
+                if at > len(data):
+                    raise BadValue("it ends too early")
+                found.append(data[at - fixed_bytes : at])
+        self._at = at
+        return found
+
     def string(self) -> bytes:
         """Return a string."""
         first = self.byte()
-        for kind, form, _ in _INTEGERS:
-            if first == kind:
-                (number,) = struct.unpack(form, self.take(struct.calcsize(form)))
-                return b"%d" % int(number)
+        if 0xC0 <= first <= 0xC2:
+            return b"%d" % int.from_bytes(self.take(1 << first - 0xC0), "little", signed=True)
         if first != 0xC3:
             return self.take(self._length(first))
         compressed, length = self.length(), self.length()
@@ -109,8 +133,8 @@ class Reader:
 
 def encode_length(length: int) -> bytes:
     """Return a length in the fewest bytes."""
-    if length < 1 << 6:
-        return bytes((length,))
+    if length < _SHORT_BYTES:
+        return _SHORT[length]
     if length < 1 << 14:
         return (0x4000 | length).to_bytes(2, "big")
     return b"\x80" + length.to_bytes(4, "big") if length < 1 << 32 else b"\x81" + length.to_bytes(8, "big")
@@ -118,6 +142,8 @@ def encode_length(length: int) -> bytes:
 
 def encode_string(value: bytes) -> bytes:
     """Return a string as Redis writes it: as an integer or compressed, where that is shorter."""
+    if len(value) < COMPRESSED_BYTES_MIN and value >= b":":  # It begins with no digit or sign.
+        return _SHORT[len(value)] + value
     if len(value) <= INTEGER_DIGITS_MAX:
         number = as_integer(value)
         if number is not None:
@@ -133,6 +159,8 @@ def encode_string(value: bytes) -> bytes:
 
 def as_integer(value: bytes) -> int | None:
     """Return the integer of 64 bits that a string spells in the usual way, or None."""
+    if value.isdigit() and len(value) < 19 and value >= b"1":
+        return int(value)
     digits = value[1:] if value[:1] == b"-" else value
     if not digits.isdigit() or len(digits) > 19 or (digits[:1] == b"0" and value != b"0"):
         return None

@@ -69,6 +69,8 @@ _NODE_BYTES_MAX: Final = (4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10)
 _COUNTED_NODE_BYTES_MAX: Final = 8 << 10
 """Length of a node if the setting is a number of elements."""
 
+_double: Final = struct.Struct("<d").pack
+
 _PLAIN: Final = 1
 _PACKED: Final = 2
 _ESTIMATED_OVERHEAD_BYTES: Final = 8
@@ -97,7 +99,7 @@ def encode_set(members: Sequence[bytes], *, integers: bool) -> bytes:
 
 def encode_hash(pairs: Sequence[tuple[bytes, bytes]], *, packed: bool) -> bytes:
     """Return a hash."""
-    elements = [element for pair in pairs for element in pair]
+    elements = list(chain.from_iterable(pairs))
     if packed:
         return bytes((Form.HASH_LISTPACK,)) + encode_string(encode_listpack(elements))
     return bytes((Form.HASH,)) + encode_length(len(pairs)) + b"".join(map(encode_string, elements))
@@ -108,13 +110,13 @@ def encode_sorted_set(members: Sequence[tuple[bytes, float]], *, packed: bool) -
     if packed:
         elements = [element for member, score in members for element in (member, _score_element(score))]
         return bytes((Form.SORTED_SET_LISTPACK,)) + encode_string(encode_listpack(elements))
-    parts = [encode_string(member) + encode_score(score) for member, score in reversed(members)]
+    parts = [encode_string(member) + _double(score) for member, score in reversed(members)]
     return bytes((Form.SORTED_SET,)) + encode_length(len(members)) + b"".join(parts)
 
 
 def encode_score(score: float) -> bytes:
     """Return a score as it follows a member of a large sorted set."""
-    return struct.pack("<d", score)
+    return _double(score)
 
 
 def decode_value(data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> Value | StreamValue:
@@ -145,7 +147,7 @@ def _decode(reader: Reader, form: int) -> Value:
         case Form.STRING:
             return Value(Kind.STRING, [reader.string()])
         case Form.LIST:
-            return Value(Kind.LIST, [reader.string() for _ in range(reader.count())])
+            return Value(Kind.LIST, reader.strings(reader.count()))
         case Form.LIST_ZIPLIST:
             return Value(Kind.LIST, decode_ziplist(reader.string(), reader.spend))
         case Form.LIST_QUICKLIST_ZIPLISTS | Form.LIST_QUICKLIST:
@@ -153,16 +155,21 @@ def _decode(reader: Reader, form: int) -> Value:
             nodes = [decode_node(reader, packed=packed) for _ in range(reader.count())]
             return Value(Kind.LIST, list(chain.from_iterable(nodes)))
         case Form.SET:
-            return Value(Kind.SET, [reader.string() for _ in range(reader.count())])
+            return Value(Kind.SET, reader.strings(reader.count()))
         case Form.SET_INTSET:
             return Value(Kind.SET, decode_intset(reader.string(), reader.spend))
         case Form.HASH:
-            return Value(Kind.HASH, [reader.string() for _ in range(2 * reader.count(2))])
+            return Value(Kind.HASH, reader.strings(2 * reader.count(2)))
         case Form.HASH_ZIPMAP | Form.HASH_ZIPLIST | Form.HASH_LISTPACK:
             decode = {Form.HASH_ZIPMAP: decode_zipmap, Form.HASH_ZIPLIST: decode_ziplist}
             elements = decode.get(Form(form), decode_listpack)(reader.string(), reader.spend)
             return Value(Kind.HASH, [element for pair in pairs_of(elements) for element in pair])
-        case Form.SORTED_SET_TEXT | Form.SORTED_SET:
+        case Form.SORTED_SET:
+            flat = reader.strings(reader.count(2), fixed_bytes=8)
+            return Value(
+                Kind.SORTED_SET, flat[::2], struct.unpack(f"<{len(flat) // 2}d", b"".join(flat[1::2]))
+            )
+        case Form.SORTED_SET_TEXT:
             members = [(reader.string(), decode_score(reader, form)) for _ in range(reader.count(2))]
             return Value(Kind.SORTED_SET, [member for member, _ in members], [score for _, score in members])
         case Form.SORTED_SET_ZIPLIST | Form.SORTED_SET_LISTPACK:

@@ -48,9 +48,11 @@ BY_SEED: Final[Table] = {
         (128, 32, 32, 4096),
     ),
     "keyspace.lists.WEIGHED_ELEMENTS_MAX WEIGHED_BYTES_MAX": ((2048, 512 << 10), (4, 512 << 10), (32, 1024)),
-    "keyspace.lists.ELEMENTS_PER_WORK PAGE_WORK": ((8, 30), (1, 2)),
+    "keyspace.lists.ELEMENTS_PER_WORK CHANGE_WORK PAGE_WORK": ((8, 15, 30), (1, 1, 2)),
     "keyspace.rows.RANGE_ROWS_MIN": (1000, 1, 3),
     "keyspace.member_rows._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
+    "keyspace.member_rows._SCANNED_KEYS_MIN": (10_000, 2),
+    "keyspace.ranks.DISCARDED_MIN ROWS_PER_DISCARDED": ((2, 1000), (1, 4), (64, 1000)),
     "keyspace.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
     "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
     "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),

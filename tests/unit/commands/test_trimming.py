@@ -1,4 +1,4 @@
-"""LTRIM and XTRIM drop whole chunks and nodes unread from feature level 3 on, with the results of level 2."""
+"""From feature level 3 on, trimming a long collection is little work, and has the results of level 2."""
 
 import random
 
@@ -105,3 +105,19 @@ def test_trimming_by_spans_gives_the_replies_of_level_2(seed: int, monkeypatch: 
             assert repr(both[0](line)) == repr(both[1](line)), line
         if rng.random() < 0.3:
             both[1].restart()
+
+
+def test_a_search_pays_for_the_part_of_the_list_that_it_reads() -> None:
+    keyspace = at_level(3)
+    keyspace.run([b"RPUSH", b"list", *[b"%d" % number for number in range(20_000)]])
+    for line in ("LREM list 1 10", "LREM list -1 19990", "LPOS list 20", "LINSERT list BEFORE 30 new"):
+        assert work_of(keyspace, line) < 50
+    assert 150 < work_of(keyspace, "LREM list 0 absent") < 400
+
+
+def test_zremrange_pays_for_the_few_members_that_stay() -> None:
+    keyspace = at_level(3)
+    keyspace.run([b"ZADD", b"z", *[b"%d" % (number // 2) for number in range(10_000)]])
+    assert work_of(keyspace, "ZREMRANGEBYRANK z 100 -101") < 500
+    assert keyspace("ZRANK z 4900") == 100
+    assert keyspace("ZSCORE z 100") is None

@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import hashes, member_rows
+from respraft.keyspace import ranks, hashes, member_rows
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import NEVER
@@ -25,6 +25,7 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
             (hashes, "PACKED_FIELDS_MAX", 6),
             (hashes, "PACKED_AGAIN_MAX", 2),
             (member_rows, "MANY", 3),
+            (ranks, "DISCARDED_MIN", 2),
         ]
         super().__init__(Hash, {}, limits)
 
@@ -47,6 +48,13 @@ class HashMachine(CollectionMachine[Hash, dict[bytes, tuple[bytes, int]]]):
     @rule(field=WORDS)
     def remove(self, field: bytes) -> None:
         assert self.ours.remove(field) == (self.model.pop(field, None) is not None)
+
+    @rule(step=st.integers(1, 4), others=st.lists(WORDS, max_size=3))
+    def remove_many(self, step: int, others: list[bytes]) -> None:
+        fields = sorted(self.model)[::step] + others
+        assert self.ours.remove_many(fields) == len(self.model.keys() & fields)
+        for field in fields:
+            self.model.pop(field, None)
 
     @rule(field=WORDS, milliseconds=st.integers(0, 4))
     def set_expiry(self, field: bytes, milliseconds: int) -> None:

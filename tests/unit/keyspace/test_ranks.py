@@ -78,6 +78,14 @@ class RanksMachine(RuleBasedStateMachine):
             if self.keys:
                 self._discard(position % len(self.keys))
 
+    @rule(start=st.integers(0, 30), number=st.integers(1, 40), step=st.integers(1, 3))
+    def discard_many(self, start: int, number: int, step: int) -> None:
+        gone = self.keys[start : start + number : step]
+        if 0 < len(gone) < len(self.keys):
+            del self.keys[start : start + number : step]
+            self.rows.delete_all(gone)
+            self.ranks.discard_many(gone)
+
     @precondition(lambda self: self.keys)
     @rule(number=st.integers(1, 30), end=st.sampled_from([0, -1]))
     def take_from_an_end(self, number: int, end: int) -> None:

@@ -2,7 +2,7 @@
 store."""
 
 from collections.abc import Callable
-from itertools import chain
+from itertools import chain, islice
 
 import pytest
 from hypothesis import given, settings
@@ -116,6 +116,13 @@ class RowsMachine(RuleBasedStateMachine):
         )
         assert list(self.rows.items(low, high, reverse=reverse)) == expected
 
+    @rule(reverse=st.booleans())
+    def pop(self, reverse: bool) -> None:
+        expected = sorted(self.model, key=self.ordered, reverse=reverse)[:2]
+        assert list(islice(self.rows.keys(reverse=reverse), 2)) == list(map(self.ordered, expected))
+        for key in expected[:1]:
+            self.delete(key)
+
     @rule()
     def end_command(self) -> None:
         self.journal.clear()
@@ -218,6 +225,18 @@ def test_a_deleted_row_of_the_store_is_written_as_deleted() -> None:
     rows.hand_over(StoreWrite())
     rows.delete(b"key")
     assert rows.hand_over(StoreWrite()).rows == {b"key": None}
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_queue_passes_over_each_deleted_row_once(reverse: bool) -> None:
+    store = MemoryStateStore()
+    store.write({b"e%03d" % number: b"" for number in range(200)})
+    rows = Rows(store, b"e", Tally(), [])
+    for _ in range(200):
+        rows.delete(next(rows.keys(reverse=reverse)))
+    assert rows.budget.passed == 199
+    rows.put(b"100", b"", new=True)
+    assert list(rows.keys(reverse=reverse)) == [b"100"]
 
 
 def test_a_map_is_idle_once_everything_is_written() -> None:

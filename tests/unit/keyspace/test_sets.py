@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import member_rows, sets
+from respraft.keyspace import ranks, member_rows, sets
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.sets import Set
 from respraft.storage.state_memory import MemoryStateStore
@@ -25,6 +25,8 @@ class SetMachine(CollectionMachine[Set, set[bytes]]):
             (sets, "PACKED_AGAIN_MAX", 2),
             (sets, "PACKED_INTEGERS_MAX", 8),
             (member_rows, "MANY", 3),
+            (member_rows, "_SCANNED_KEYS_MIN", 4),
+            (ranks, "DISCARDED_MIN", 2),
         ]
         super().__init__(Set, set(), limits)
 
@@ -46,6 +48,12 @@ class SetMachine(CollectionMachine[Set, set[bytes]]):
     def remove(self, member: bytes) -> None:
         assert self.ours.remove(member) == (member in self.model)
         self.model.discard(member)
+
+    @rule(step=st.integers(1, 4), others=st.lists(WORDS, max_size=3))
+    def remove_many(self, step: int, others: list[bytes]) -> None:
+        members = sorted(self.model)[::step] + others
+        assert self.ours.remove_many(members) == len(self.model.intersection(members))
+        self.model.difference_update(members)
 
     @rule(members=st.lists(WORDS, max_size=3))
     def look(self, members: list[bytes]) -> None:

@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import sorted_sets
+from respraft.keyspace import member_rows, ranks, sorted_sets
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score
 from respraft.keyspace.sorted_sets import SortedSet
@@ -28,6 +28,9 @@ class SortedSetMachine(CollectionMachine[SortedSet, dict[bytes, float]]):
             (sorted_sets, "PACKED_MEMBERS_MAX", 6),
             (sorted_sets, "PACKED_AGAIN_MAX", 2),
             (sorted_sets, "MANY", 3),
+            (sorted_sets, "RANGE_ROWS_MIN", 3),
+            (member_rows, "_SCANNED_KEYS_MIN", 4),
+            (ranks, "DISCARDED_MIN", 2),
         ]
         super().__init__(SortedSet, {}, limits)
 
@@ -48,6 +51,28 @@ class SortedSetMachine(CollectionMachine[SortedSet, dict[bytes, float]]):
     @rule(member=MEMBERS)
     def remove(self, member: bytes) -> None:
         assert self.ours.remove(member) == (self.model.pop(member, None) is not None)
+
+    @rule(step=st.integers(1, 4), others=st.lists(MEMBERS, max_size=3))
+    def remove_many(self, step: int, others: list[bytes]) -> None:
+        members = list(self.model)[::step] + others
+        found = self.model.keys() & members
+        assert self.ours.remove_many(members) == len(found)
+        self.model = {member: score for member, score in self.model.items() if member not in found}
+
+    @rule(start=st.integers(0, 300), count=st.integers(1, 12))
+    def cut(self, start: int, count: int) -> None:
+        if count < len(self.model):
+            start %= len(self.model) - count + 1
+            self.ours.cut(start, start + count, lambda _work: None)
+            for entry in self.entries()[start : start + count]:
+                del self.model[entry[SCORE_BYTES:]]
+
+    @rule(count=st.integers(1, 5), lowest=st.booleans())
+    def pop(self, count: int, lowest: bool) -> None:
+        expected = self.entries()[:: 1 if lowest else -1][:count]
+        assert self.ours.pop(count, lowest=lowest, bulk=True) == expected
+        for entry in expected:
+            del self.model[entry[SCORE_BYTES:]]
 
     @rule(members=st.dictionaries(MEMBERS, SCORES))
     def replace(self, members: dict[bytes, float]) -> None:
