@@ -174,7 +174,9 @@ class List:
                 return
             skipped = 0
 
-    def find(self, element: bytes, *, reverse: bool = False, most: int | None = None, spend: Spend = spend_nothing) -> Iterator[int]:
+    def find(
+        self, element: bytes, *, reverse: bool = False, most: int | None = None, spend: Spend = spend_nothing
+    ) -> Iterator[int]:
         """Yield the indexes of all elements that equal `element`; with `reverse` the last one first.
 
         `most` limits the search to this many elements. The list must not change meanwhile.
@@ -187,7 +189,9 @@ class List:
                     return
                 yield self._size - 1 - distance if reverse else distance
 
-    def remove(self, element: bytes, count: int, *, reverse: bool = False, spend: Spend = spend_nothing) -> int:
+    def remove(
+        self, element: bytes, count: int, *, reverse: bool = False, spend: Spend = spend_nothing
+    ) -> int:
         """Remove the first (`reverse`: last) `count` occurrences of `element`; return how many."""
         if not self.collection:
             found = list(islice(self.find(element, reverse=reverse), count))

@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import ranks, hashes, member_rows
+from respraft.keyspace import hashes, member_rows, ranks
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import NEVER

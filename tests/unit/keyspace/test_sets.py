@@ -5,7 +5,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, rule
 
-from respraft.keyspace import ranks, member_rows, sets
+from respraft.keyspace import member_rows, ranks, sets
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.sets import Set
 from respraft.storage.state_memory import MemoryStateStore
