@@ -78,8 +78,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: writes are refused"
           description: >-
-            There was no leader for longer than client.park_ms, or clients send more than the nodes can take
-            (client.in_flight_bytes_hard_max).
+            There was no leader for longer than client.park_ms, long commands have held up the writes, or clients send
+            more than the nodes can take (client.in_flight_bytes_hard_max).
 
       - alert: RespraftSlowWrites
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
@@ -99,6 +99,24 @@ groups:
           description: >-
             All clients of the node wait during this time. SLOWLOG GET on this node shows the commands. Read large collections
             in parts, and let scripts do less at once.
+
+      - alert: RespraftLongCommand
+        expr: max by (job, kind, command) (respraft_long_command_age_seconds) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
+          description: >-
+            During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and undoes
+            it. See "Long commands" in `docs/operating.md`.
+
+      - alert: RespraftLongCommandsFail
+        expr: max by (job, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a long command was stopped ({{ $labels.outcome }})"
+          description: >-
+            It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it more
+            time or memory. See "Long commands" in `docs/operating.md`.
 
       - alert: RespraftSlowFsync
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1

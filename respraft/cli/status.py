@@ -19,7 +19,7 @@ from rich.text import Text
 
 from respraft.config.values import MIB, parse_address
 from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, ServerStopped
-from respraft.server.stats.diagnosis import REFUSING, STOPPED, NodeView, Verdict, judge
+from respraft.server.stats.diagnosis import REFUSING, STOPPED, LongCommand, NodeView, Verdict, judge
 
 GIB: Final = 1024 * MIB
 
@@ -93,7 +93,15 @@ def _ask(server: Server, member: dict[bytes, Any]) -> NodeView:
         reply_ms=took_s * 1000,
         version=info.get("respraft_version", ""),
         peers_down=tuple(int(name[9:]) for name in others if "state=disconnected" in info[name]),
+        long_commands=tuple(
+            _long_command(info[name]) for name in info if name.startswith("raft_long_command")
+        ),
     )
+
+
+def _long_command(line: str) -> LongCommand:
+    fields = dict(field.split("=", 1) for field in line.split(","))
+    return LongCommand(fields["kind"], fields["name"], int(fields["age_ms"]))
 
 
 def table_of(nodes: Sequence[NodeView]) -> Table:
@@ -121,9 +129,9 @@ def picture(nodes: Sequence[NodeView], verdict: Verdict) -> Group:
     """Return what the operator sees: first what is wrong and what to do, then the details."""
     colour = "red" if not verdict.works else "yellow" if verdict.findings else "green"
     findings = Table(box=None, pad_edge=False, show_header=False)
-    for finding in verdict.findings:
+    for finding in (*verdict.findings, *verdict.notes):
         findings.add_row("-", Text(finding))
-    said: list[RenderableType] = ["", findings] if verdict.findings else []
+    said: list[RenderableType] = ["", findings] if findings.row_count else []
     return Group(f"[{colour}]{verdict.headline}[/]", *said, "", table_of(nodes))
 
 

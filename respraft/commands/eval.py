@@ -19,7 +19,6 @@ from respraft.engine.charges import spend_on_code
 from respraft.engine.context import Context
 from respraft.engine.costs import LONG_CODE_BYTES
 from respraft.engine.definition import (
-    ALLOW_BUSY,
     CALLS,
     LOADING,
     MOVABLE_KEYS,
@@ -134,12 +133,6 @@ def flush(ctx: Context, args: Args) -> Reply:
         raise ReplyError("ERR", "SCRIPT FLUSH only support SYNC|ASYNC option")
     ctx.keyspace.scripts.clear()
     return OK
-
-
-@command("SCRIPT|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
-def kill(_ctx: Context, _args: Args) -> Reply:
-    """Fail with NOTBUSY. A script ends at its instruction limit, and one node alone must not stop it."""
-    raise ReplyError("NOTBUSY", "No scripts in execution right now.")
 
 
 @command("SCRIPT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)

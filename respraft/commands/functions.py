@@ -201,12 +201,6 @@ def stats(ctx: CallingContext, _args: Args) -> Reply:
     return {b"running_script": None, b"engines": {b"LUA": counts}}
 
 
-@command("FUNCTION|KILL", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
-def kill(_ctx: Context, _args: Args) -> Reply:
-    """Fail with NOTBUSY, as SCRIPT KILL does."""
-    raise ReplyError("NOTBUSY", "No scripts in execution right now.")
-
-
 @command("FUNCTION|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def help_(_ctx: Context, _args: Args) -> Reply:
     """Return help."""

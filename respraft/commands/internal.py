@@ -4,6 +4,7 @@
   because it may also change settings of the node (`server/commands/config.py`). Both use the checks here.
 * ACL SETUSER, DELUSER and LOAD change the replicated users, on behalf of the local commands of those names.
 * SHORTAGE BEGIN and END record that the disk of a node is full (`engine/disk_full.py`).
+* SCRIPT KILL and FUNCTION KILL are local commands. But transactions of earlier releases may contain them.
 """
 
 import re
@@ -147,6 +148,13 @@ def end(ctx: Context, args: Args) -> SimpleString:
     """Record that a node has free disk space again: SHORTAGE END node."""
     ctx.keyspace.shortages.delete(args[2])
     return OK
+
+
+@command("SCRIPT|KILL", arity=2, kind=Kind.READ, flags=NO_SCRIPT | INTERNAL)
+@command("FUNCTION|KILL", arity=2, kind=Kind.READ, flags=NO_SCRIPT | INTERNAL)
+def kill(_ctx: Context, _args: Args) -> SimpleString:
+    """Fail, because no script runs at the same time as a log entry."""
+    raise ReplyError("NOTBUSY", "No scripts in execution right now.")
 
 
 def parse_setting(name: str, value: bytes, limits: Limits) -> int:

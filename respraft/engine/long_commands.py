@@ -40,7 +40,7 @@ _WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
 _WRAPPER_ARGUMENTS: Final = 3
 
 _DROPPED: Final = {
-    Verdict.KILLED: "a client has killed it",
+    Verdict.KILLED: "a client has ended it",
     Verdict.TIMED_OUT: "it has reached long-command-timeout",
     Verdict.OUT_OF_MEMORY: "it needs too much memory",
     Verdict.WORKER_DIED: "its worker process has died",
@@ -172,7 +172,14 @@ def count_completed(meter: Meter, kind: str, command: Args, took_us: float, coun
         own.count(usage.calls, each_us)
         own.untimed += usage.untimed
         own.failed += usage.failed
-    meter.internal_errors += counted.internal_errors
+    if counted.internal_errors:
+        meter.internal_errors += counted.internal_errors
+        _log.error(
+            "internal error in the long %s %s. This is a defect of respraft: report it with the worker's "
+            "traceback in this node's log",
+            kind,
+            name_of(command),
+        )
     meter.lookups.hits += counted.hits
     meter.lookups.misses += counted.misses
     for place, extent in counted.large.items():

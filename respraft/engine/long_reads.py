@@ -220,6 +220,7 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
         took_s.append(time.perf_counter() - start_s)
         reply_bytes += size_of(replies_of([outcome])[0])
         outcomes.append(outcome)
+    meter.lookups.end()
     *earlier, last = [call.args for call in job.calls if not call.revision]
     meter.count(earlier, meter.clock_s())
     return _Result(outcomes, took_s.index(max(took_s)), job.counting.counted(meter, last))

@@ -310,6 +310,10 @@ class KeyspaceMachine:
         """Return how many scripts and functions there are, and what they need."""
         return self._executor.scripting.usage()
 
+    def worker_cpu_s(self) -> tuple[float, float]:
+        """Return the user and the system time of the workers that have ended."""
+        return self._workers.cpu_s()
+
     def show_scripts(self, show: Callable[[int, list[bytes]], None] | None) -> None:
         """Let a function have database and arguments of each command that a script calls. None: show
         nobody."""

@@ -11,6 +11,7 @@ from prometheus_client import Counter
 from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.definition import Definition
 from respraft.engine.documentation import group
+from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NOBODY, NodeId
@@ -20,7 +21,7 @@ from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.histograms import Buckets
-from respraft.server.stats.status import Counters, size_of
+from respraft.server.stats.status import Counters, long_commands_of, size_of
 
 _OTHER: Final = "other"
 """Commands that no client can send, such as the notes of nodes about their disks."""
@@ -101,6 +102,7 @@ class Collector:
         state = server.replica.status()
         self._set_raft(state)
         self._set_replica(state)
+        self._set_long_commands(state)
         self._set_storage()
         self._set_clients(server.stats.totals())
         peers = server.node.network.status()
@@ -151,6 +153,16 @@ class Collector:
         metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in groups.items()})
         metrics.PENDING_BATCHES.set(state.outstanding)
         metrics.IN_FLIGHT_BYTES.set(state.in_flight_bytes)
+
+    def _set_long_commands(self, state: ReplicaStatus) -> None:
+        running, ended = long_commands_of(state), self._server.stats.meter.long_commands
+        metrics.LONG_COMMAND_AGE_SECONDS.clear()
+        for each in reversed(running):  # So the oldest one of a name counts.
+            metrics.LONG_COMMAND_AGE_SECONDS.labels(each.kind, each.name.lower()).set(each.age_ms / 1000)
+        for kind in (WRITE, READ):
+            metrics.LONG_COMMANDS_RUNNING.labels(kind).set(sum([each.kind == kind for each in running]))
+            for outcome in OUTCOMES.values():
+                self._raise(metrics.LONG_COMMANDS.labels(kind, outcome), ended[kind, outcome])
 
     def _set_storage(self) -> None:
         server = self._server

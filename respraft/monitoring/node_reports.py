@@ -188,4 +188,5 @@ def node_of(status: NodeStatus) -> NodeView:
         data_differs=status.data_differs,
         unloadable_items=status.unloadable_items,
         peers_down=tuple(member.id for member in status.members if not member.connected),
+        long_commands=status.long_commands,
     )

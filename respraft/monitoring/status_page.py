@@ -76,6 +76,7 @@ class Figures(msgspec.Struct):
     works: bool
     headline: str
     findings: list[str]
+    notes: list[str]
     nodes: list[Row]
     history_s: int
     """How many seconds the next two lists have at most."""
@@ -182,6 +183,7 @@ class StatusPage:
             works=verdict.works,
             headline=verdict.headline,
             findings=verdict.findings,
+            notes=verdict.notes,
             nodes=[
                 Row(
                     id=node.id,

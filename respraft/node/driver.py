@@ -251,7 +251,7 @@ class Driver:
             self._timings.apply_s.append(self._monotonic_s() - apply_s)
         if outcome.peers is not None:  # After the messages: a node that was removed is still told so.
             self._links.set_peers(outcome.peers)
-        if outcome.answers or outcome.applied:
+        if outcome.answers or outcome.applied or self._replica.gate.is_closed:
             self._deliver(outcome.answers)
         if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)

@@ -106,7 +106,7 @@ class LongReads:
         for run, job in held.jobs.items():
             is_wanted = any(run in other.jobs and not other.is_cancelled for other in self._held.values())
             if not is_wanted and not job.has_ended:
-                self._drop(job, Verdict.WORKER_DIED)
+                self._drop(job, Verdict.KILLED)
 
     def abandon(self) -> None:
         """End all workers, because the state is wrong or the node stops."""

@@ -35,6 +35,7 @@ from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.group_commit import GroupCommit
 from respraft.replica.payload import open_payload
 from respraft.replica.session import Session
+from respraft.replica.state_machine import Command
 
 OUTSTANDING_MAX: Final = 1
 """Outstanding batches at a time, unless batches are full. Each batch has a fixed cost on every node. More
@@ -120,8 +121,16 @@ class Proposer:
 
     @property
     def congested(self) -> bool:
-        """Return whether so much is in flight that client sockets should not be read."""
-        return self._bytes > self._client.in_flight_bytes_max
+        """Return whether so much is in flight that client sockets should not be read.
+
+        In front of a long entry they are read, because reads and SCRIPT KILL must arrive.
+        """
+        return self._bytes > self._client.in_flight_bytes_max and not self.gate_is_closed
+
+    def long_writes(self) -> list[Command]:
+        """Return the writes that need a long entry, and are not applied."""
+        batches = (*self._outstanding, *self._waiting, self._open)
+        return [batch.groups[0].writes[0] for batch in batches if batch.is_long]
 
     def submit(self, group: CommandGroup, now_ms: float) -> Refusal | None:
         """Add a client's group to the open batch.

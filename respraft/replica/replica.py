@@ -67,7 +67,7 @@ from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.reads import Reads
 from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
-from respraft.replica.state_machine import Effect, Machine
+from respraft.replica.state_machine import Command, Effect, Machine
 from respraft.replica.status import (
     Identity,
     Outcome,
@@ -335,6 +335,10 @@ class Replica:
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
         self._messages += self.leading.transfer.ask(self._core, to, client, self._now_ms)
+
+    def own_long_writes(self) -> list[Command]:
+        """Return the long writes of this node's clients that are not applied."""
+        return self._proposer.long_writes()
 
     def kill_long_write(self, client: Client) -> bool:
         """Ask the leader to drop the long write; see `Gate.kill`."""

@@ -35,6 +35,7 @@ from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
+from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
@@ -185,6 +186,7 @@ class Server:
             answer=partial(run_for_peer, self),
             understood=lambda: node.replica.compat.fans_out_client_commands,
         )
+        self.kills = Kills(self._loop, self.fanout, OfNode(node))
         self._commit_hints = CommitHints(
             self.effects,
             send=bus.sender(Topic.COMMIT_HINTS),
@@ -283,6 +285,10 @@ class Server:
         self.replica.client_gone(client)
         return self.replica.withdraw(client)
 
+    def holds_writes(self) -> bool:
+        """Tell whether new writes wait for a long write."""
+        return self.replica.gate.is_closed
+
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return the error reply for refused commands."""
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
@@ -296,8 +302,9 @@ class Server:
         return self._keyspace.ready_keys(self.replica.log_time_ms)
 
     def _give(self, answers: Iterable[Answer]) -> None:
-        """Give the answers of a turn to the clients. A turn that has applied entries may have none."""
+        """Give the answers of a turn to the clients. It may have none if it applies or waits to apply."""
         clients = self.clients
+        self.scheduler.limit_in_flight(is_limited=not self.replica.gate.is_closed)
         self.accounts.renew_if_changed()  # The ACL may forbid some answers by now.
         answers = self.blocked.take_answers(answers)
         clients.answer_late()  # Workers come first, so that they block again before the next pushes arrive.

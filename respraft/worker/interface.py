@@ -71,3 +71,7 @@ class Workers(Protocol):
                 called once, on any thread.
         """
         ...
+
+    def cpu_s(self) -> tuple[float, float]:
+        """Return the user and the system time of ended workers that `RUSAGE_CHILDREN` does not have."""
+        return 0.0, 0.0

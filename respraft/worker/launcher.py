@@ -86,6 +86,15 @@ class Launcher:
             ours.pop_all()
         return worker
 
+    def cpu_s(self) -> tuple[float, float]:
+        """Return the user and the system time of the workers that the present fork server has seen end."""
+        try:
+            after_name = Path(f"/proc/{self._pid}/stat").read_bytes().rpartition(b")")[2].split()
+        except OSError:
+            return 0.0, 0.0
+        ticks = os.sysconf("SC_CLK_TCK")
+        return int(after_name[13]) / ticks, int(after_name[14]) / ticks  # cutime and cstime
+
     def close(self) -> None:
         """End the fork server and its workers."""
         with self._lock:

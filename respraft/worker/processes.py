@@ -109,6 +109,9 @@ class ProcessWorkers(Workers):
         request = Request(job, self._shared.path, self._block_cache_bytes, None)
         return self._start(self._reads, self._shared, request, buffered)
 
+    def cpu_s(self) -> tuple[float, float]:
+        return self._launcher.cpu_s()
+
     def close(self) -> None:
         """Close all tasks, and wait until no process and no file is left. It may be called again."""
         for task in list(self._tasks):

@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
+import redis
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.version import VERSION
@@ -47,6 +48,26 @@ def run_much(cluster: Cluster, key: str) -> None:
             transaction.execute()
 
 
+def run_long(cluster: Cluster, node_id: int) -> object:
+    """Return the reply to a script that is too much work for the event loop, or its error."""
+    script = "local n = redis.call('INCR', 'long') for i = 1, 1e7 do end return n"
+    with cluster.client(node_id) as client:
+        try:
+            return client.eval(script, 0)
+        except redis.ResponseError as error:
+            return error
+
+
+def assert_long_commands_are_refused(cluster: Cluster, node_id: int) -> None:
+    assert "too much work" in str(run_long(cluster, node_id))
+    with cluster.client(node_id) as client:
+        for line in ("CONFIG SET long-command-timeout 1", "ACL SETUSER u -@long"):
+            with pytest.raises(redis.ResponseError, match="needs feature level 3"):
+                client.execute_command(*line.split())
+        with pytest.raises(redis.ResponseError, match="NOTBUSY"):
+            client.script_kill()
+
+
 def test_each_release_has_a_commit() -> None:
     assert {path.name for path in FIXTURES.iterdir() if path.name[0].isdigit()} == {*COMMITS, VERSION}
 
@@ -66,10 +87,12 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     replace_code(cluster, REPOSITORY, clients, kept=kept)
     if release == "0.1.0":
         run_much(cluster, "mixed")
+    assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
     replace_code(cluster, old, clients, kept=kept)
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
     run_much(cluster, "upgraded")
+    assert run_long(cluster, 1) == 1
     for client in clients:
         client.stop()
     with cluster.client(1) as client:

@@ -3,6 +3,40 @@ rule_files:
   - ../../conf/alerts.yml
 evaluation_interval: 15s
 tests:
+  - name: a long write is reported once for all nodes while it runs, and then its timeout
+    interval: 15s
+    input_series:
+      - series: 'respraft_long_command_age_seconds{job="respraft", instance="a", kind="write", command="eval"}'
+        values: "_ _ _ 2 17 stale"
+      - series: 'respraft_long_command_age_seconds{job="respraft", instance="b", kind="write", command="eval"}'
+        values: "_ _ _ 2 17 stale"
+      - series: 'respraft_long_commands_total{job="respraft", instance="a", kind="write", outcome="timed_out"}'
+        values: "0x4 1x10"
+      - series: 'respraft_long_commands_total{job="respraft", instance="a", kind="write", outcome="completed"}'
+        values: "0+1x15"
+    alert_rule_test:
+      - {eval_time: 45s, alertname: RespraftLongCommand, exp_alerts: []}
+      - {eval_time: 1m, alertname: RespraftLongCommandsFail, exp_alerts: []}
+      - {eval_time: 2m, alertname: RespraftLongCommand, exp_alerts: []}
+      - eval_time: 1m
+        alertname: RespraftLongCommand
+        exp_alerts:
+          - exp_labels: {job: respraft, kind: write, command: eval, severity: warning}
+            exp_annotations:
+              summary: "respraft: the long write eval has been running for over 5 s"
+              description: >-
+                During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and
+                undoes it. See "Long commands" in `docs/operating.md`.
+      - eval_time: 2m
+        alertname: RespraftLongCommandsFail
+        exp_alerts:
+          - exp_labels: {job: respraft, outcome: timed_out, severity: warning}
+            exp_annotations:
+              summary: "respraft: a long command was stopped (timed_out)"
+              description: >-
+                It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it
+                more time or memory. See "Long commands" in `docs/operating.md`.
+
   - interval: 15s
     input_series:
       - series: 'up{job="respraft", instance="a"}'

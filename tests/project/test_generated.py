@@ -58,7 +58,7 @@ def test_groff_accepts_the_manual_page():
 
 def test_a_command_that_differs_is_not_listed_with_the_summary_of_redis():
     [line] = re.findall(r"^- `SCRIPT KILL`.*", page("commands.md"), re.MULTILINE)
-    assert "NOTBUSY" in line and "Kill the script" not in line
+    assert "undo" in line and "Kill the script" not in line
 
 
 def test_each_raft_command_has_a_section():

@@ -23,6 +23,9 @@ def exposed_names() -> set[str]:
     """Return all names as Prometheus sees them, with _total, _bucket, _sum and _count."""
     metrics.PEER_CONNECTED.labels("2").set(1)
     metrics.PEER_ROUND_TRIP_SECONDS.labels("2").set(0.001)
+    metrics.LONG_COMMANDS_RUNNING.labels("write").set(0)
+    metrics.LONG_COMMAND_AGE_SECONDS.labels("write", "eval").set(0)
+    metrics.LONG_COMMANDS.labels("write", "completed").inc(0)
     metrics.EXECUTION_SECONDS.set({"string": ([("0.001", 1.0), ("+Inf", 1.0)], 0.001)})
     for counter in (metrics.PEER_SENT_BYTES, metrics.PEER_RECEIVED_BYTES, metrics.PEER_DROPPED):
         counter.labels("2").inc(0)

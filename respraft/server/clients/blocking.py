@@ -18,6 +18,8 @@ through the log, or through a read barrier if it only reads. If a try finds noth
 * **An element goes to at most one client**, because a try is a log entry that is executed once. If its client
   has gone meanwhile, the element is lost with the reply, as with LPOP.
 * **A change of leader** does not end the wait. A try that was not executed is repeated.
+* **A long write** holds up tries. A client whose keys are empty gets nil at its timeout. A client for whom a
+  key has an element waits until the long write has ended, because nil would be wrong.
 """
 
 import asyncio
@@ -109,7 +111,7 @@ _NO_STREAM: Final = ReplyError("UNBLOCKED", "the stream key no longer exists")
 _NO_GROUP: Final = ReplyError("NOGROUP", "the consumer group this client was blocked on no longer exists")
 _FAILED: Final = ReplyError("ERR", "internal error while this client was blocked. The node's log has details")
 
-_NOT_EXECUTED: Final = (Refusal.NO_LEADER, Refusal.BUSY, Refusal.READ_UNCONFIRMED)
+_NOT_EXECUTED: Final = (Refusal.NO_LEADER, Refusal.BUSY, Refusal.LONG_WRITE, Refusal.READ_UNCONFIRMED)
 
 
 class BlockedClient:
@@ -230,6 +232,10 @@ class Owner(Protocol):
         """Drop the group of a client, unless it may have been executed. Tell whether writes were dropped."""
         ...
 
+    def holds_writes(self) -> bool:
+        """Tell whether new writes wait for a long write."""
+        ...
+
     def refusal_error(self, refusal: Refusal) -> ReplyError: ...
 
     def ready_keys(self) -> ReadyKeys: ...
@@ -340,6 +346,8 @@ class BlockedClients:
         push has been executed."""
         if not self._queues or not group.writes or isinstance(group.client, Request):
             return
+        if self._owner.holds_writes():  # The push may be refused. Otherwise its effect brings the try.
+            return
         pushes = self._pushes_of(group)
         pushed = {name for name, _ in pushes}
         first: Name | None = None
@@ -436,6 +444,8 @@ class BlockedClients:
     def _end(self, blocked: BlockedClient) -> None:
         """The time of a client is over. Look for the last time, behind a barrier."""
         blocked.late = True
+        if not blocked.reads and self._owner.holds_writes() and self._withdraw(blocked):
+            blocked.tried = None
         if blocked.tried is None:
             self._submit(Request([blocked], partial(self._look, late=True), self._fail), [], [])
 
@@ -714,6 +724,8 @@ class BlockedClients:
             self._finish(blocked, self._owner.refusal_error(refusal))
         elif blocked.ending is not None and (blocked.confirmed or blocked.ending is not NULL_ARRAY):
             self._finish(blocked, blocked.ending)
+        elif refusal is Refusal.LONG_WRITE and blocked.late and blocked.ending is None:
+            self._end(blocked)
         elif blocked.late or blocked.ending is not None:  # This node cannot know that there is no element.
             self._finish(blocked, self._owner.refusal_error(refusal))
         else:

@@ -1,4 +1,4 @@
-"""CLIENT LIST, KILL and UNBLOCK concern the clients of all nodes.
+"""CLIENT LIST, KILL and UNBLOCK concern the clients of all nodes. So does SCRIPT KILL (`kill.py`).
 
 The node that gets such a command runs it for its own clients, and asks the other nodes to run it for
 theirs. A long list comes in parts. Each part is asked for, so that a list does not delay the other messages

@@ -13,6 +13,7 @@ from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64, parse_int
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, Verbatim
 from respraft.server.clients.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
+from respraft.server.cluster.kill import QUESTION as KILL_QUESTION
 from respraft.server.commands.views import (
     NO_REPLY,
     ClientView,
@@ -264,6 +265,8 @@ def unblock(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
 def run_for_peer(server: ServerView, args: Args, after: int) -> tuple[int | bytes, int]:
     """Run the command of another node's client for the clients of this node. See `FanOut`."""
+    if args[:1] == [KILL_QUESTION]:
+        return server.kills.run_for_peer(args), 0
     name = args[1].lower() if len(args) > 2 else b"list"
     try:
         if name == b"kill":

@@ -15,6 +15,7 @@ from typing import Final
 from respraft import version
 from respraft.config import parse_address
 from respraft.engine.definition import LOADING, STALE, command
+from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes, resident_bytes
@@ -266,7 +267,7 @@ def _replication(server: ServerView) -> Fields:
     }
 
 
-def _cpu(_server: ServerView) -> Fields:
+def _cpu(server: ServerView) -> Fields:
     fields: dict[str, str | int] = {}
     for suffix, who in (
         ("", resource.RUSAGE_SELF),
@@ -274,8 +275,9 @@ def _cpu(_server: ServerView) -> Fields:
         ("_main_thread", resource.RUSAGE_THREAD),
     ):
         usage = resource.getrusage(who)
-        fields[f"used_cpu_sys{suffix}"] = f"{usage.ru_stime:.6f}"
-        fields[f"used_cpu_user{suffix}"] = f"{usage.ru_utime:.6f}"
+        user_s, system_s = server.stats.worker_cpu_s() if who == resource.RUSAGE_CHILDREN else (0.0, 0.0)
+        fields[f"used_cpu_sys{suffix}"] = f"{usage.ru_stime + system_s:.6f}"
+        fields[f"used_cpu_user{suffix}"] = f"{usage.ru_utime + user_s:.6f}"
     return fields
 
 
@@ -356,6 +358,11 @@ def _raft(server: ServerView) -> Fields:
         "proxy_reqs": status.proxy_reqs,
         "proxy_outstanding_reqs": status.proxy_outstanding_reqs,
     }
+    for kind in (WRITE, READ):
+        ended = server.stats.meter.long_commands
+        fields[f"long_{kind}s"] = ",".join([f"{each}={ended[kind, each]}" for each in OUTCOMES.values()])
+    for number, long in enumerate(status.long_commands):
+        fields[f"long_command{number}"] = f"kind={long.kind},name={long.name},age_ms={long.age_ms}"
     return {f"raft_{name}": value for name, value in fields.items()}
 
 

@@ -30,6 +30,8 @@ _HELP: Final = (
     "    up and has a vote. A learner receives all data and has no vote.",
     "EVENTS [<count>] [JSON]",
     "    Return the last events of this node, the newest one at the end. Repeated log lines are one event.",
+    "KILL",
+    "    End the long write, and undo it. If there is none, end the long reads of all nodes.",
     "LEADER",
     "    Return the client address of the leader as this node knows it, or nil. The leader may have changed",
     "    since.",

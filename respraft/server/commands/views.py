@@ -21,6 +21,7 @@ from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.kill import Kills
 from respraft.server.cluster.members import Cluster
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
@@ -187,6 +188,7 @@ class ServerView(Protocol):
     backups: BackupSource
     cluster: Cluster
     fanout: FanOut
+    kills: Kills
     replica_waits: ReplicaWaits
 
     @property

@@ -57,12 +57,17 @@ class Scheduler:
         self._scheduled = False
         self._spent = 0  # Steps in this pass.
         self._in_flight = 0
+        self._is_limited = True
 
     @property
     def free(self) -> bool:
         """Whether a client with many commands may continue at once, because nobody waits and the pass has
         room."""
-        return not self._waiting and self._spent < PASS_STEPS_MAX and self._in_flight < IN_FLIGHT_COMMANDS_MAX
+        return not self._waiting and self._spent < PASS_STEPS_MAX and self._has_room
+
+    @property
+    def _has_room(self) -> bool:
+        return self._in_flight < IN_FLIGHT_COMMANDS_MAX or not self._is_limited
 
     @property
     def exhausted(self) -> bool:
@@ -103,6 +108,12 @@ class Scheduler:
         if self._waiting and not self._scheduled:
             self._schedule()
 
+    def limit_in_flight(self, *, is_limited: bool) -> None:
+        """Turn `IN_FLIGHT_COMMANDS_MAX` on or off. Writes that wait for a long write must not stop reads."""
+        self._is_limited = is_limited
+        if not is_limited and self._waiting and not self._scheduled:
+            self._schedule()
+
     def _schedule(self) -> None:
         self._scheduled = True
         self._call_soon(self._run)
@@ -112,10 +123,10 @@ class Scheduler:
         self._scheduled = False
         self._spent = 0
         waiting = self._waiting
-        while waiting and self._spent < PASS_STEPS_MAX and self._in_flight < IN_FLIGHT_COMMANDS_MAX:
+        while waiting and self._spent < PASS_STEPS_MAX and self._has_room:
             self._spent += TURN_STEPS_MIN
             waiting.popleft().take_turn()
-        if waiting and not self._scheduled and self._in_flight < IN_FLIGHT_COMMANDS_MAX:
+        if waiting and not self._scheduled and self._has_room:
             self._schedule()
 
 

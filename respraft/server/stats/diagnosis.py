@@ -6,9 +6,11 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Final
 
 from respraft.config.values import MIB
+from respraft.engine.long_commands import WRITE
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
@@ -20,6 +22,9 @@ CLOCK_DIFFERENCE_MS: Final = 1000
 """Clocks that differ by more than this are wrong."""
 
 LITTLE_ROOM_BYTES: Final = 1024 * MIB
+
+LONG_WRITE_MS: Final = 5000
+"""A long write that is older is a problem: by default, other writes get BUSY after this time."""
 
 UP: Final = "up"
 SILENT: Final = "no answer"
@@ -39,6 +44,16 @@ NOT_READY: Final = {
     "(client.requirepass_file), and give the user the permissions +raft.status and +info",
 }
 """Findings for nodes that answer but do not serve clients, by state."""
+
+
+@dataclass(frozen=True, slots=True)
+class LongCommand:
+    """A command that runs in a worker, or waits for one. It has no arguments, because anybody may see it."""
+
+    kind: str
+    """`WRITE` or `READ` of `engine/long_commands.py`."""
+    name: str
+    age_ms: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +85,7 @@ class NodeView:
     """Stored users, settings and function libraries that this node cannot load."""
     peers_down: tuple[int, ...] = ()
     """Members that this node cannot reach."""
+    long_commands: tuple[LongCommand, ...] = ()
 
     @property
     def answers(self) -> bool:
@@ -95,6 +111,8 @@ class Verdict:
     """Whether clients are served."""
     findings: list[str] = field(default_factory=list)
     """What is wrong, and what to do. The worst one comes first."""
+    notes: list[str] = field(default_factory=list)
+    """What is going on, and is no problem."""
 
     @property
     def headline(self) -> str:
@@ -138,7 +156,15 @@ def judge(nodes: Sequence[NodeView]) -> Verdict:
     for node in nodes:
         if node.state == UP:
             findings += _weaknesses(node, last_index)
-    return Verdict(works, [*findings, *_wrong_clocks(nodes)])
+    notes = list(_long_reads(nodes))
+    writes = [each for node in nodes for each in node.long_commands if each.kind == WRITE]
+    if writes:
+        write = max(writes, key=attrgetter("age_ms"))
+        (findings if write.age_ms > LONG_WRITE_MS else notes).append(
+            f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
+            "Other writes wait, and then get BUSY. `RAFT.KILL` ends it and undoes it."
+        )
+    return Verdict(works, [*findings, *_wrong_clocks(nodes)], notes)
 
 
 def end_of_log(nodes: Sequence[NodeView]) -> int:
@@ -152,6 +178,16 @@ def _leader_of(nodes: Sequence[NodeView]) -> tuple[int, int]:
     """Return the leader that most voters know, and their number. 0: there is none."""
     leaders = Counter(node.leader for node in nodes if node.voter and node.state == UP and node.leader)
     return leaders.most_common(1)[0] if leaders else (0, 0)
+
+
+def _long_reads(nodes: Sequence[NodeView]) -> Iterator[str]:
+    for node in nodes:
+        for read in node.long_commands:
+            if read.kind != WRITE:
+                yield (
+                    f"A long read, {read.name}, has been running on node {node.id} for "
+                    f"{read.age_ms / 1000:.1f} s. No other command waits for it."
+                )
 
 
 def _why_nothing_works(voters: Sequence[NodeView], majority: int) -> str:

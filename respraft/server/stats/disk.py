@@ -61,6 +61,7 @@ class DiskWatch:
         self._free_bytes = free_bytes or free_bytes_of
         self._slow = False
         self._waits = False  # For the answer to a command.
+        self._was_refused = False
         self._warned = False
         self._told_s = 0.0  # When this node last reported that its disk is full; 0: it has room.
 
@@ -88,7 +89,7 @@ class DiskWatch:
             self._warned = False
         if self._waits:
             return
-        if free < least and now_s - self._told_s >= RENEW_S:
+        if free < least and (self._was_refused or now_s - self._told_s >= RENEW_S):
             if not self._told_s:
                 _log.error(
                     "the disk of %s is nearly full: the cluster refuses commands that add data until %d MiB "
@@ -103,9 +104,9 @@ class DiskWatch:
             self._told_s = 0.0
             self._tell(b"END")
 
-    def answer(self, _answer: Answer) -> None:
+    def answer(self, answer: Answer) -> None:
         """Take the reply. If the command was not executed, `check` soon repeats it."""
-        self._waits = False
+        self._waits, self._was_refused = False, answer.refusal is not None
 
     def abort(self) -> None:
         """Do nothing: `answer` cannot fail."""

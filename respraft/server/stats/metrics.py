@@ -216,6 +216,26 @@ EXECUTION_SECONDS: Final = CountedHistogram(
     "family",  # string | hash | list ...
     REGISTRY,
 )
+LONG_COMMANDS_RUNNING: Final = Gauge(
+    "respraft_long_commands_running",
+    "Commands that run in a worker process, or wait for one. Every node shows the long write, which holds "
+    "up all other writes. A node shows only its own long reads.",
+    ["kind"],  # write | read
+    registry=REGISTRY,
+)
+LONG_COMMAND_AGE_SECONDS: Final = Gauge(
+    "respraft_long_command_age_seconds",
+    "How long the oldest long command of this name has been running. The series exists only meanwhile.",
+    ["kind", "command"],
+    registry=REGISTRY,
+)
+LONG_COMMANDS: Final = Counter(
+    "respraft_long_commands_total",
+    "Long commands that have ended: 'completed', or without an effect: 'killed', 'timed_out', "
+    "'out_of_memory' or 'worker_died'. Every node counts all long writes.",
+    ["kind", "outcome"],
+    registry=REGISTRY,
+)
 
 # --- Storage --------------------------------------------------------------------------------------------
 

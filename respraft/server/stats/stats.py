@@ -103,6 +103,10 @@ class Stats:
         """Return how many scripts and functions there are, and their memory."""
         return self._keyspace.script_usage() if self._keyspace else ScriptUsage(0, 0, 0, 0)
 
+    def worker_cpu_s(self) -> tuple[float, float]:
+        """Return the user and the system time of the workers that have ended."""
+        return self._keyspace.worker_cpu_s() if self._keyspace else (0.0, 0.0)
+
     def totals(self) -> Counters:
         """Return the counters since the start of the process."""
         peers, keyspace = self._node.network.status().values(), self._keyspace

@@ -12,6 +12,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
+from respraft.engine.long_commands import READ, WRITE, name_of
 from respraft.node.node import ConsensusNode
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
@@ -20,10 +21,13 @@ from respraft.raft.ready import RaftStatus, Role
 from respraft.replica.conf_change import next_id, outcome_of
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
+from respraft.server.stats.diagnosis import LongCommand
 from respraft.server.stats.disk import free_bytes_of
 
 READY_ENTRIES_MAX: Final = 1000
 """A node with more committed entries that are not applied is not ready, because its reads would wait."""
+
+LONG_COMMANDS_SHOWN: Final = 8
 
 
 class NodeState(StrEnum):
@@ -121,6 +125,8 @@ class NodeStatus:
     """Batches that were sent to a leader on another node since the start."""
     proxy_outstanding_reqs: int
     """Batches that were sent to a leader and are not applied yet."""
+    long_commands: tuple[LongCommand, ...] = ()
+    """The long write, and the oldest long reads of this node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -222,7 +228,17 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         snapshots_received=replica.counters.snapshots_installed,
         proxy_reqs=replica.counters.forwards_sent,
         proxy_outstanding_reqs=0 if raft.role is Role.LEADER else state.outstanding,
+        long_commands=tuple(long_commands_of(state)[:LONG_COMMANDS_SHOWN]),
     )
+
+
+def long_commands_of(state: ReplicaStatus) -> list[LongCommand]:
+    """Return the long write, and then the long reads, the oldest first."""
+    write = state.long_write
+    return [
+        *([] if write is None else [LongCommand(WRITE, name_of(write.command), round(write.age_ms))]),
+        *[LongCommand(READ, name_of(read.command), round(read.age_ms)) for read in state.long_reads],
+    ]
 
 
 def readiness(replica: Replica) -> tuple[bool, str]:

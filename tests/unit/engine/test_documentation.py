@@ -59,6 +59,7 @@ def test_docs_name_the_subcommands() -> None:
         b"raft|cluster",
         b"raft|events",
         b"raft|help",
+        b"raft|kill",
         b"raft|leader",
         b"raft|node",
         b"raft|server",

@@ -71,6 +71,8 @@ class Node:
         """Acknowledged commands. This node applies them when it has to: before a log entry or a barrier."""
         self.refusal: Refusal | None = None
         """The answer to all groups."""
+        self.has_long_write = False
+        """Groups with writes wait, until `refuse_held` or `withdraw`."""
         self.stands_still = False
         """The event loop makes no pass, so groups and effects wait."""
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
@@ -142,7 +144,7 @@ class Node:
         self.barriers += group.count == 0
 
         def execute() -> None:
-            if group.client not in self._submitted:
+            if group.client not in self._submitted or (self.has_long_write and group.writes):
                 return
             self._submitted.remove(group.client)
             if self.refusal is not None:
@@ -164,6 +166,14 @@ class Node:
             return False
         self._submitted.remove(client)
         return True
+
+    def refuse_held(self) -> None:
+        held, self._submitted = self._submitted, []
+        give([Answer(client, 1, (), Refusal.LONG_WRITE) for client in held])
+        self.sleep(RETRY_S)
+
+    def holds_writes(self) -> bool:
+        return self.has_long_write
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         return refusal_error(refusal, no_cluster="none")
@@ -744,3 +754,30 @@ def test_a_new_client_does_not_overtake_a_blocked_one_before_the_effects_of_a_pu
         node.behind = [push.format("high")]
     new = node.wait(line.format(0))
     assert blocked.resolved and not new.resolved
+
+
+def test_a_timeout_ends_the_wait_for_an_empty_key_during_a_long_write() -> None:
+    node = Node()
+    reply = node.wait("BLPOP k 1")
+    node.stands_still = True
+    node.push("RPUSH k a")  # Its try comes with it, and both wait.
+    node.has_long_write = True
+    node.go_on()
+    node.sleep(1)
+    assert reply.resolved
+    assert reply.reply is NULL_ARRAY
+
+
+@pytest.mark.parametrize("timeout", [0, 1])
+def test_a_client_gets_its_element_after_a_long_write_and_never_busy(timeout: int) -> None:
+    node = Node()
+    node("RPUSH k a")
+    node.has_long_write = True
+    reply = node.wait(f"BLPOP k {timeout}")
+    for _ in range(3):
+        node.sleep(5)
+        node.refuse_held()
+    assert not reply.resolved
+    node.has_long_write = False
+    node.refuse_held()
+    assert reply.reply == [b"k", b"a"]

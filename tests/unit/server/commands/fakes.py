@@ -354,6 +354,9 @@ class FakeServer:
     def settings(self) -> Mapping[str, int]:
         return self.keyspace.machine.settings()
 
+    def holds_writes(self) -> bool:
+        return False
+
     def reconfigure(self, config: Config) -> None:
         self.config = config
 

@@ -200,6 +200,8 @@ def test_the_raft_section_has_the_names_of_redisraft() -> None:
         "raft_snapshots_created": "4",
         "raft_snapshots_received": "1",
         "raft_proxy_reqs": "7",
+        "raft_long_writes": "completed=0,killed=0,timed_out=0,out_of_memory=0,worker_died=0",
+        "raft_long_reads": "completed=0,killed=0,timed_out=0,out_of_memory=0,worker_died=0",
         "raft_proxy_outstanding_reqs": "2",
     }
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from respraft.server.stats.diagnosis import REFUSING, SILENT, STOPPED, UP, NodeView, judge
+from respraft.server.stats.diagnosis import REFUSING, SILENT, STOPPED, UP, LongCommand, NodeView, judge
 
 NODES = [
     NodeView(
@@ -107,3 +107,19 @@ def test_with_two_clocks_nobody_knows_which_one_is_wrong() -> None:
 
 def test_a_slow_reply_says_nothing_about_a_clock() -> None:
     assert judge([*NODES[:2], replace(NODES[2], clock_ms=2500, reply_ms=2600.0)]).findings == []
+
+
+def test_long_commands_are_shown_and_only_an_old_write_is_a_problem() -> None:
+    young = (LongCommand("write", "SORT", 1200),)
+    nodes = [replace(node, long_commands=young) for node in NODES[:2]]
+    nodes.append(replace(NODES[2], long_commands=(*young, LongCommand("read", "KEYS", 9000))))
+    verdict = judge(nodes)
+    assert not verdict.findings
+    read, write = verdict.notes
+    assert "KEYS, has been running on node 3 for 9.0 s" in read
+    assert "SORT, has been running for 1.2 s" in write
+    [finding] = judge(
+        [replace(NODES[0], long_commands=(LongCommand("write", "SORT", 6000),)), *nodes[1:]]
+    ).findings
+    assert "for 6.0 s" in finding
+    assert "RAFT.KILL" in finding

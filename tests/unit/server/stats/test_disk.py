@@ -70,3 +70,12 @@ def test_a_slow_disk_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
         "the disk of /data is slow: a write to the log takes 80 ms. Look for programs that use the disk",
         "the disk of /data is fast again: a write to the log takes 20 ms",
     ]
+
+
+def test_a_report_that_was_refused_is_repeated_at_once() -> None:
+    node = Node()
+    node.free = 0
+    node.watch.check(100)
+    node.watch.answer(Answer(node, 1, (), Refusal.LONG_WRITE))
+    assert node.check(105, 0) == [b"SHORTAGE BEGIN 7"]
+    assert node.check(106, 0) == []

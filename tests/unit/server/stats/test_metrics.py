@@ -32,6 +32,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_large_collections",
     "respraft_largest_collection_elements",
     "respraft_connected_clients",
+    "respraft_long_commands_running",
     "respraft_peer_connected",
     "respraft_build_info",
 }
