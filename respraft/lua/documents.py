@@ -19,7 +19,7 @@ QUOTE: Final = b"\x7f"
 
 BYTES_PER_UNIT: Final = 128
 ESCAPES_PER_UNIT: Final = 8
-UNESCAPED_BYTES_PER_UNIT: Final = 32
+UNESCAPED_BYTES_PER_UNIT: Final = 48
 
 UNESCAPE_COPIES: Final = 6
 """So many times the size of its text is what `_unescape` may allocate."""

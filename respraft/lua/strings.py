@@ -41,6 +41,9 @@ SAMPLE_UNITS: Final = 500
 """A sample of a bulk codec stands for about 200 strings. So many samples may have the same of many places.
 Each further one costs so many units."""
 
+NEW_SAMPLE_UNITS: Final = 100
+"""Strings that Lua does not have yet take longer. A sample that is new pays for them."""
+
 COMPARED_PER_UNIT: Final = 4
 """Colliding strings that cost as much as one instruction."""
 
@@ -98,7 +101,9 @@ class Strings:
         for text in texts:
             if len(text) < LONG_BYTES:
                 chain = self._chains.setdefault(hash_short(text) & _MANY_PLACES, set())
-                chain.add(text)
+                if text not in chain:
+                    chain.add(text)
+                    units += NEW_SAMPLE_UNITS
                 units += max(0, len(chain) - FREE_SAMPLES) * SAMPLE_UNITS
         return (TOO_MANY_UNITS, 1) if self._collide(texts) else (units, price)
 

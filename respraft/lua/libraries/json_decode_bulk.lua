@@ -9,7 +9,8 @@ local null = require('null')
 local byte, error, find, match, sub = string.byte, error, string.find, string.match, string.sub
 local note, pay = bulk.note, bulk.pay
 
-local VALUE_UNITS, NUMBER_UNITS, KEY_UNITS, TABLE_UNITS = 0.75, 0.5, 0.75, 1
+local VALUE_UNITS, NUMBER_UNITS, KEY_UNITS, TABLE_UNITS = 0.75, 0.375, 0.625, 1
+local LONG_NUMBER_UNITS = 1
 local LONG_UNITS = 3 -- For a string of 32 bytes or more.
 local BYTES_PER_UNIT, CHARACTERS_PER_UNIT = 256, 48 -- For a copy, and for a pattern.
 local LARGE_BYTES = 2 ^ 18
@@ -23,6 +24,61 @@ local function skip_blanks(text, position)
     local first = match(text, '^[ \n\t\r]*()', position)
     left = left - VALUE_UNITS - (first - position) / CHARACTERS_PER_UNIT
     return byte(text, first), first
+end
+
+-- Append the digits from `position` on to an integer. Return it, the position behind them, and the character there.
+local function read_digits(text, position, value)
+    while true do
+        local a, b, c, d, e, f = byte(text, position, position + 5)
+        if a < 48 or a > 57 then return value, position, a end
+        value = value * 10 + a - 48
+        if b < 48 or b > 57 then return value, position + 1, b end
+        value = value * 10 + b - 48
+        if c < 48 or c > 57 then return value, position + 2, c end
+        value = value * 10 + c - 48
+        if d < 48 or d > 57 then return value, position + 3, d end
+        value = value * 10 + d - 48
+        if e < 48 or e > 57 then return value, position + 4, e end
+        value = value * 10 + e - 48
+        if f < 48 or f > 57 then return value, position + 5, f end
+        value, position = value * 10 + f - 48, position + 6
+    end
+end
+
+-- A double has 15 digits exactly, and so their power of ten. The quotient is then rounded as C rounds the text.
+local EXACT_BYTES = 15
+local POWERS = { 10 }
+for exponent = 2, EXACT_BYTES do
+    POWERS[exponent] = POWERS[exponent - 1] * 10
+end
+
+local expects_long_number
+
+-- Read a number that begins with `mark`. Return it, the position behind it, and the string that was made for it.
+-- Such a string takes longer than a few digits, and stays until the end of the run.
+local function read_number(text, position, mark)
+    if not expects_long_number then
+        local first = mark == 45 and position + 1 or position -- -
+        local value, behind, after = read_digits(text, first, 0)
+        local point = behind
+        if after == 46 then -- .
+            value, behind, after = read_digits(text, point + 1, value)
+            value = value / (POWERS[behind - point - 1] or 1)
+        end
+        if point > first and behind - first <= EXACT_BYTES and after ~= 101 and after ~= 69 then -- e E
+            return first == position and value or -value, behind
+        end
+    end
+    local digits = match(text, '^-?[0-9][0-9.eE+-]*', position)
+    expects_long_number, left = is_strict or #digits > EXACT_BYTES, left - LONG_NUMBER_UNITS
+    if #digits >= 32 then
+        note(digits)
+        left = left - LONG_UNITS - #digits / CHARACTERS_PER_UNIT * 4
+    end
+    if is_strict and find(digits, '^-?0[0-9]') then
+        error('a leading zero')
+    end
+    return digits - 0, position + #digits, digits -- Adding 0 would lose the sign of -0.
 end
 
 -- Read the elements of an array or object from `position` on. Return the table, and the position behind it. `last`
@@ -83,16 +139,8 @@ local function read_table(text, quote, quote_mark, position, last, depth)
                 units = units + LONG_UNITS
             end
         elseif mark <= 57 then -- 9
-            sample = match(text, '^-?[0-9][0-9.eE+-]*', position)
-            value, position = sample - 0, position + #sample -- Adding 0 would lose the sign of -0.
+            value, position, sample = read_number(text, position, mark)
             units = units + NUMBER_UNITS
-            if #sample >= 32 then
-                note(sample)
-                units = units + LONG_UNITS + #sample / CHARACTERS_PER_UNIT
-            end
-            if is_strict and find(sample, '^-?0[0-9]') then
-                error('a leading zero')
-            end
         elseif mark == 123 or mark == 91 then -- { [
             value, position = read_table(text, quote, quote_mark, position + 1, mark + 2, depth + 1)
             units = units + TABLE_UNITS
@@ -138,6 +186,7 @@ end
 local function decode(grant, text, settings)
     left = grant - #text / BYTES_PER_UNIT
     depth_max, is_strict = settings.decode_max_depth, not settings.decode_invalid_numbers
+    expects_long_number = is_strict
     if depth_max > DEPTH_MAX then
         depth_max = DEPTH_MAX
     end

@@ -11,7 +11,7 @@ local word_to_float = numbers.word_to_float
 local byte, error, sub, type = string.byte, error, string.sub, type
 local note, pay = bulk.note, bulk.pay
 
-local VALUE_UNITS, WORD_UNITS, TABLE_UNITS = 0.625, 1, 1.25
+local VALUE_UNITS, WORD_UNITS, TABLE_UNITS = 0.625, 0.5, 1.25
 local LONG_UNITS = 3 -- For a string of 32 bytes or more.
 local BYTES_PER_UNIT = 256
 local LARGE_BYTES = 2 ^ 18
