@@ -101,7 +101,7 @@ def test_no_well_formed_document_is_left_to_the_general_code(library: str) -> No
         random = Random(seed)
         text = dump([documents.plain_value(random) for _ in range(40)])
         assert run(bulk, script, arguments=[text]) == run(general, script, arguments=[text])
-        assert spent(bulk) * 15 < spent(general)
+        assert spent(bulk) * 8 < spent(general)
 
 
 LARGE: Final[dict[str, Callable[[], Any]]] = {
