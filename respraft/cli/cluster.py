@@ -37,6 +37,7 @@ from types import FrameType
 from typing import Final
 
 from respraft.config import SECTIONS, Config, ConfigError, loader
+from respraft.config.memory import default_bytes, host_bytes
 
 NODES_MAX: Final = 7
 PEER_PORT_OFFSET: Final = 100
@@ -133,7 +134,8 @@ def config_text(plan: Plan, node_id: int) -> str:
         for each in plan.node_ids()
     )
     given = {
-        "node": f"id = {node_id}\ndata_dir = {json.dumps(str(plan.home(node_id).resolve()))}",
+        "node": f"id = {node_id}\ndata_dir = {json.dumps(str(plan.home(node_id).resolve()))}\n"
+        f"memory_bytes = {default_bytes(host_bytes(), plan.nodes)}  # The nodes share this host.",
         "cluster": f'id = "{CLUSTER_ID}"\nsecret_file = {json.dumps(str(plan.secret_path))}\n'
         f"members = [\n{members},\n]",
     }
@@ -145,7 +147,7 @@ def config_text(plan: Plan, node_id: int) -> str:
         text += f"\n[{section}]\n"
         text += given[section] + "\n" if section in given else ""
         for each in dataclasses.fields(table):
-            if isinstance(each.default, int) and (section, each.name) != ("node", "id"):
+            if isinstance(each.default, int) and each.name not in ("id", "memory_bytes"):
                 text += f"# {each.name} = {json.dumps(each.default)}\n"
     return text
 

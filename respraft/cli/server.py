@@ -23,6 +23,7 @@ from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import Config
+from respraft.config.memory import fitted, host_bytes
 from respraft.engine.command_stats import Meter
 from respraft.engine.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
@@ -63,17 +64,17 @@ _log: Final = logging.getLogger("respraft.server")
 
 
 def serve(config: Config) -> int:
-    """Run a node until SIGTERM or SIGINT; return the process's exit status."""
+    """Run a node until SIGTERM or SIGINT; return the process's exit status. Raises ConfigError."""
     limit_allocator()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     locale.setlocale(locale.LC_ALL, "C")  # Lua's character classes must be the same on all nodes.
     events = EventLog()
     events.begin()
     try:
-        own = join.configured(config)
+        own = fitted(join.configured(config), host_bytes())
+        workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
-            # First, because it forks: no thread and no database may exist yet.
-            contextlib.closing(ProcessWorkers(own.node.data_dir, 4 << 30, _prepare_workers)) as workers,
+            contextlib.closing(workers),
             contextlib.closing(ConsensusNode(own, partial(_keyspace, own, workers))) as node,
             contextlib.closing(workers),  # Its files go while the data directory is locked.
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,

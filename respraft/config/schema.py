@@ -51,6 +51,8 @@ event loop is late by some milliseconds. With a longer tick, timeouts would be l
 
 ELECTION_TIMEOUT_MS_MAX: Final = 600_000
 
+MEMORY_BYTES_MIN: Final = 256 * MIB
+
 READ_MODES: Final = ("read-index", "lease")
 
 _DAY_MS: Final = 24 * 60 * 60 * 1000
@@ -68,7 +70,7 @@ be found."""
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """[node]: the id, the data directory and the watchdog of this node."""
+    """[node]: the id, the data directory, the memory and the watchdog of this node."""
 
     data_dir: Path
     """Directory for the data of this node; no other node may use it. A relative path starts at the directory
@@ -79,6 +81,13 @@ class NodeConfig:
     again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
     it."""
 
+    memory_bytes: int = limit(0, 0, 1 << 50)
+    """Memory for this node and its workers together, at least 256 MiB. A long command that needs more gets
+    the error OOM, and changes nothing. Below 1216 MiB, caches and buffers that have their default sizes
+    shrink. 0: a quarter of the host or container. If that is less than 2 GiB: three quarters, up to 2 GiB.
+    Give all nodes the same memory.
+    """
+
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)
     """A node that is stuck for this many seconds in one command exits. A whole log entry may take 15 times as
     long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
@@ -87,6 +96,11 @@ class NodeConfig:
 
     def __post_init__(self) -> None:
         check_ranges("node", self)
+        if 0 < self.memory_bytes < MEMORY_BYTES_MIN:
+            raise ConfigError(
+                f"node.memory_bytes is {self.memory_bytes}; it must be at least {MEMORY_BYTES_MIN} "
+                f"({MEMORY_BYTES_MIN // MIB} MiB), or 0 for a share of the host. A node cannot work with less"
+            )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

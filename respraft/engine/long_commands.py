@@ -97,7 +97,10 @@ def error_of(command: Args, verdict: Verdict, timeout_ms: int) -> ReplyError:
             "nothing was changed",
         )
     if verdict is Verdict.OUT_OF_MEMORY:
-        return ReplyError("OOM", "the command needs too much memory. It was stopped, and nothing was changed")
+        return ReplyError(
+            "OOM",
+            "the command needs too much memory (node.memory_bytes). It was stopped, and nothing was changed",
+        )
     return ReplyError("ERR", "the worker process of the command has died. Nothing was changed. Try again")
 
 

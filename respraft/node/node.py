@@ -124,7 +124,12 @@ class ConsensusNode(Generic[M]):
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
             if log_store is None:
-                log_store = log = open_log(config.node.data_dir, config.node.id, config.cluster.id)
+                log_store = log = open_log(
+                    config.node.data_dir,
+                    config.node.id,
+                    config.cluster.id,
+                    memory_bytes=config.node.memory_bytes,
+                )
                 opened.callback(log.close)
             else:
                 opened.callback(DataDirectory(config.node.data_dir).close)

@@ -331,7 +331,9 @@ class RocksLog(LogStore):
         raise StorageFailed(text) from cause
 
 
-def open_log(path: Path, node_id: int, cluster_id: str, *, replaces: int = 0) -> RocksLog:
+def open_log(
+    path: Path, node_id: int, cluster_id: str, *, replaces: int = 0, memory_bytes: int = 0
+) -> RocksLog:
     """Open the Raft log in a data directory, or create both. The directory is locked until the log is closed.
 
     Args:
@@ -339,6 +341,7 @@ def open_log(path: Path, node_id: int, cluster_id: str, *, replaces: int = 0) ->
         node_id: The node that the directory belongs to. 0 accepts any. A new directory then has no id yet.
         cluster_id: The cluster that the directory belongs to. An empty one accepts any.
         replaces: For a new directory: see `NodeIdentity`.
+        memory_bytes: The node's limit, or 0.
 
     Raises:
         StartRefused: LogDamaged, WrongDirectory or DirectoryInUse. The message is for the operator.
@@ -351,7 +354,7 @@ def open_log(path: Path, node_id: int, cluster_id: str, *, replaces: int = 0) ->
             found, last_crc = check_log(directory)
         place = f"data directory {directory.path}"
         identity = identity_at_start(found.identity, node_id, cluster_id, place=place)
-        log = _open_for_writing(directory, found, last_crc)
+        log = _open_for_writing(directory, found, last_crc, memory_bytes)
     except OSError as error:
         directory.close()
         raise StorageFailed(f"data directory {directory.path}: {error}") from error
@@ -366,14 +369,14 @@ def open_log(path: Path, node_id: int, cluster_id: str, *, replaces: int = 0) ->
     return log
 
 
-def _open_for_writing(directory: DataDirectory, found: Found, last_crc: int) -> RocksLog:
+def _open_for_writing(directory: DataDirectory, found: Found, last_crc: int, memory_bytes: int) -> RocksLog:
     """Open the mark and the database for writing. Raises LogDamaged, StorageFailed or OSError."""
     mark = Mark(directory.mark)
     try:
         # The mark gets its name before there is a log. A crash thus cannot leave a log without a mark.
         sync_directory(directory.path)
         make_directory(directory.raft)
-        options = log_options()
+        options = log_options(memory_bytes)
         options.create_if_missing(found.counter == 0)
         try:
             database = open_database(directory.raft, options)

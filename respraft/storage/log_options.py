@@ -21,6 +21,9 @@ WRITE_BUFFERS: Final = 4
 WAL_BYTES_MAX: Final = 2 * WRITE_BUFFER_BYTES
 """Approximate limit for all write-ahead logs together. Beyond it, RocksDB flushes the oldest write buffer."""
 
+MEMORY_SHARE: Final = 32
+"""A write buffer takes at most this part of the node's memory."""
+
 LEVEL_0_FILES_COMPACT: Final = 8
 """Flushed write buffers that accumulate before a compaction. Most entries are removed before that."""
 
@@ -35,14 +38,14 @@ INFO_LOGS_MAX: Final = 2
 INFO_LOG_BYTES_MAX: Final = 1 << 20
 
 
-def log_options() -> Options:
-    """Return new options for a log that exists."""
+def log_options(memory_bytes: int = 0) -> Options:
+    """Return new options for a log that exists. `memory_bytes` is the node's limit, or 0."""
     options = Options(raw_mode=True)
     options.create_if_missing(False)
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_recycle_log_file_num(0)
     options.set_paranoid_checks(True)
-    options.set_write_buffer_size(WRITE_BUFFER_BYTES)
+    options.set_write_buffer_size(min(memory_bytes // MEMORY_SHARE, WRITE_BUFFER_BYTES) or WRITE_BUFFER_BYTES)
     options.set_max_write_buffer_number(WRITE_BUFFERS)
     options.set_max_total_wal_size(WAL_BYTES_MAX)
     options.set_compression_type(DBCompressionType.none())

@@ -218,7 +218,7 @@ class RocksStateStore(StateStore):
         self._half_way = False
 
     def ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
-        """Delete ranges, then add the rows of a file from `StateCopy.save`: atomically and durably.
+        """Delete ranges, then add the rows of a file from `CopyStateStore.save`: atomically and durably.
 
         The file is gone afterwards. Readers may see a part of the change during the call.
         """

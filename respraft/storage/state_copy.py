@@ -1,5 +1,6 @@
 """A worker's copy of the state: a checkpoint, which never changes, and the worker's changes in memory."""
 
+import shutil
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
@@ -16,8 +17,11 @@ from respraft.storage.state_interface import StateStore
 _MEMTABLE_BYTES: Final = 1 << 20
 """It stays empty."""
 
+FREE_BYTES_MIN: Final = 16 << 20
+"""Disk space that a worker leaves free. A node stops if its own write fails."""
 
-class StateCopy(StateStore):
+
+class CopyStateStore(StateStore):
     """Nothing is durable here. Several processes may use the same checkpoint."""
 
     def __init__(self, checkpoint: Path, *, block_cache_bytes: int) -> None:
@@ -99,7 +103,10 @@ class StateCopy(StateStore):
         rows = self._rows
         if not rows and not self.cleared:
             return False
+        size = sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
         try:
+            if (free := shutil.disk_usage(path.parent).free) < size + FREE_BYTES_MIN:
+                raise OSError(f"{free} bytes are free on the disk, but {size + FREE_BYTES_MIN} are needed")
             writer = SstFileWriter(state_options(_MEMTABLE_BYTES, _MEMTABLE_BYTES))
             writer.open(str(path))
             if self.cleared:

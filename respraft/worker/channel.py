@@ -1,18 +1,22 @@
 """Sends objects between a node and its worker, as pickles on a socket.
 
 A command or a reply can have a million items, or hundreds of megabytes. Pickle works in frames of 64 KiB, and
-the GIL is released after each one. Large strings go to the socket and come from it without a copy.
+other threads get the GIL between them. Large strings go to the socket and come from it without a copy.
 """
 
 import dataclasses
 import io
 import pickle
 import socket
+import time
 from typing import Any, Final
 
 from respraft.storage.state_batches import pause
 
 _BUFFER_BYTES: Final = 64 << 10
+
+_TURN_S: Final = 0.002
+"""Processor time between two pauses."""
 
 
 class Channel:
@@ -20,11 +24,15 @@ class Channel:
 
     def __init__(self, connection: socket.socket, *, shares_gil: bool) -> None:
         """Use `connection`, which the caller closes. `shares_gil`: an event loop runs in this process."""
+        self._shares_gil = shares_gil
         self._stream = _Stream(connection, shares_gil)
         self._reader = io.BufferedReader(self._stream, _BUFFER_BYTES)
 
     def send(self, message: object) -> None:
-        _Pickler(self._stream, pickle.HIGHEST_PROTOCOL).dump(message)
+        pickler = _Pickler(self._stream, pickle.HIGHEST_PROTOCOL)
+        # No table of the objects sent: it grows in steps that hold the GIL. Jobs have no reference cycles.
+        pickler.fast = self._shares_gil
+        pickler.dump(message)
 
     def receive(self) -> Any:
         return pickle.load(self._reader)
@@ -34,6 +42,7 @@ class _Stream(io.RawIOBase):
     def __init__(self, connection: socket.socket, shares_gil: bool) -> None:
         self._connection = connection
         self._shares_gil = shares_gil
+        self._paused_s = time.thread_time()
 
     def readable(self) -> bool:
         return True
@@ -51,8 +60,10 @@ class _Stream(io.RawIOBase):
         return len(data)
 
     def _pause(self) -> None:
-        if self._shares_gil:  # A system call that does not block is too short for another thread to wake up.
+        """A system call that does not block is too short for another thread to wake up and take the GIL."""
+        if self._shares_gil and time.thread_time() - self._paused_s >= _TURN_S:
             pause()
+            self._paused_s = time.thread_time()
 
 
 class _Pickler(pickle.Pickler):

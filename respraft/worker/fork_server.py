@@ -20,7 +20,6 @@ import ctypes
 import gc
 import os
 import pickle
-import resource
 import select
 import signal
 import socket
@@ -31,6 +30,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from respraft.config.memory import resident_bytes
 from respraft.logs import log_to_stderr
 from respraft.worker.job import work
 
@@ -45,9 +45,9 @@ SAMPLE_MS: Final = 5
 RESERVE_BYTES: Final = 32 << 20
 """Memory for the watchdog, and for what a worker can allocate between two samples."""
 
-NICENESS: Final = 3
-"""A worker gets half as much of a busy processor as its node. With much less, other programs on the host
-would make long commands time out."""
+NICENESS: Final = 2
+"""A worker gets two thirds as much of a busy processor as its node. With much less, other programs on the
+host would make long commands time out."""
 
 _PR_SET_PDEATHSIG: Final = 1  # prctl.h
 _PR_SET_NAME: Final = 15
@@ -179,23 +179,12 @@ def _limit_memory(workers: list[_Worker], settings: Settings) -> None:
     if not workers:
         return
     sizes = {worker.pid: resident_bytes(worker.pid) for worker in workers}
-    used = (
-        RESERVE_BYTES + resident_bytes(settings.node_pid) + resident_bytes(os.getpid()) + sum(sizes.values())
-    )
+    used = RESERVE_BYTES + resident_bytes(settings.node_pid) + resident_bytes() + sum(sizes.values())
     for worker in sorted(workers, key=lambda worker: (worker.is_write, -sizes[worker.pid])):
         if used > settings.memory_bytes:
             used -= sizes[worker.pid]
             worker.out_of_memory = True
             worker.kill()
-
-
-def resident_bytes(pid: int) -> int:
-    """Return the memory of a process; 0 if it has ended, or on a system without /proc."""
-    try:
-        pages = int(Path(f"/proc/{pid}/statm").read_bytes().split()[1])
-    except OSError:
-        return 0
-    return pages * resource.getpagesize()
 
 
 def _exit_after(function: Callable[[], None]) -> NoReturn:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from respraft.storage.state_batches import Step
-from respraft.storage.state_copy import StateCopy
+from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import StateStore
 from respraft.worker.channel import Channel
 
@@ -63,7 +63,7 @@ def _run(channel: Channel) -> Finished:
     request: Request = channel.receive()
     cleared = channel.receive()
     blocks = list(iter(channel.receive, None))  # All of them, so that the node reads a failure.
-    copy = StateCopy(request.checkpoint, block_cache_bytes=request.block_cache_bytes)
+    copy = CopyStateStore(request.checkpoint, block_cache_bytes=request.block_cache_bytes)
     copy.write_down(Step(iter(blocks), cleared, 0, 0))
     blocks.clear()
     result = request.job(copy)

@@ -7,7 +7,8 @@
     close                                   kill the worker, delete the files
 
 Tasks that begin between the same two changes of the store share one checkpoint. So waiting reads have no
-thread, no process and no files of their own, and they cannot keep the store's thread busy.
+thread, no process and no files of their own, and they cannot keep the store's thread busy. But each one keeps
+its buffered changes in memory, so their number is limited.
 """
 
 import contextlib
@@ -19,8 +20,9 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any, Final, Generic
+from typing import Any, Final, Generic, NoReturn
 
+from respraft.config.memory import resident_bytes
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_batches import Step, hurry_until
 from respraft.storage.state_directory import WORKERS
@@ -34,6 +36,11 @@ from respraft.worker.launcher import Launcher, Worker
 
 READS_MAX: Final = 2
 """Long reads that run at the same time. Each one takes a processor, and memory."""
+
+WAITING_MAX: Final = 1024
+WAITING_SHARE: Final = 4
+"""A further read ends as OUT_OF_MEMORY if so many reads wait, or if the node has grown by this part of its
+memory while they did."""
 
 BLOCK_CACHE_SHARE: Final = 16
 BLOCK_CACHE_BYTES_MAX: Final = 256 << 20
@@ -94,6 +101,9 @@ class ProcessWorkers(Workers):
         self._numbers = itertools.count(1)
         self._shared: _Checkpoint | None = None  # The newest checkpoint for reads, while it has users.
         self._tasks: set[_ProcessTask[Any]] = set()
+        self._memory_bytes = memory_bytes
+        self._read_count = 0  # Among the tasks.
+        self._unqueued_bytes = 0  # The size of this process when no read had to wait.
 
     def start_write(self, store: StateStore, job: Callable[[StateStore], Result]) -> Task[Result]:
         checkpoint = self._new_checkpoint(store)
@@ -104,6 +114,12 @@ class ProcessWorkers(Workers):
     def start_read(
         self, store: StateStore, job: Callable[[StateStore], Result], buffered: Callable[[], Step]
     ) -> Task[Result]:
+        waiting, resident = self._read_count - READS_MAX, resident_bytes()
+        if waiting <= 0:
+            self._unqueued_bytes = resident
+        if waiting >= WAITING_MAX or resident - self._unqueued_bytes > self._memory_bytes // WAITING_SHARE:
+            return _Refused()
+        self._read_count += 1
         if self._shared is None or not self._shared.is_copy_of(store):
             self._shared = self._new_checkpoint(store)
         request = Request(job, self._shared.path, self._block_cache_bytes, None)
@@ -139,6 +155,7 @@ class ProcessWorkers(Workers):
 
     def _closed(self, task: "_ProcessTask[Any]") -> None:
         self._tasks.remove(task)
+        self._read_count -= not task.is_write
         checkpoint = task.checkpoint
         checkpoint.users -= 1
         if not task.running.cancel():  # A worker may use the files until it has ended.
@@ -147,6 +164,21 @@ class ProcessWorkers(Workers):
             self._remover.submit(checkpoint.remove)
             if self._shared is checkpoint:
                 self._shared = None
+
+
+class _Refused:
+    """A read for which there is no room."""
+
+    state = TaskState.OUT_OF_MEMORY
+
+    def result(self) -> NoReturn:
+        raise AssertionError("the state is DONE")
+
+    def install(self) -> NoReturn:
+        raise AssertionError("the state is DONE")
+
+    def close(self) -> None:
+        """Do nothing: there is no process and no file."""
 
 
 class _ProcessTask(Generic[Result]):
@@ -162,6 +194,7 @@ class _ProcessTask(Generic[Result]):
         closed: Callable[["_ProcessTask[Any]"], None],
     ) -> None:
         self.state = TaskState.PREPARING
+        self.is_write: Final = request.table_file is not None
         self.checkpoint: Final = checkpoint
         self._launcher = launcher
         self._input: tuple[Request, Callable[[], Step] | None] | None = request, buffered
@@ -212,7 +245,7 @@ class _ProcessTask(Generic[Result]):
             return
         request, buffered = taken
         step = None if buffered is None else buffered()
-        worker = self._launcher.start(is_write=request.table_file is not None)
+        worker = self._launcher.start(is_write=self.is_write)
         outcome: Finished | Failed | None = None
         try:
             with self._lock:

@@ -1,11 +1,9 @@
 """A command that hangs or crashes every node ends in a clear log line, and `respraft skip` gets past it."""
 
-import contextlib
 import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 import redis
@@ -13,6 +11,7 @@ import redis
 from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
+from tests.support.processes import children_of, has_ended
 
 DEFECTS = '''
 """Python imports this at its start. It plants defects into the commands APPEND and STRLEN."""
@@ -204,22 +203,9 @@ def test_an_internal_error_is_a_metric_and_an_event(start):
     assert "respraft_internal_errors_total 2.0" in cluster.http(1, "/metrics")[1]
 
 
-def children_of(pid):
-    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-
-
-def has_ended(pid):
-    with contextlib.suppress(OSError):
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    return True
-
-
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_the_watchdog_ends_with_its_node(start, end):
     cluster = start(1)
-    children = children_of(cluster.pid(1))
-    [watchdog] = [
-        pid for pid in children if b"respraft.watchdog" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    ]
+    [watchdog] = children_of(cluster.pid(1), "respraft.watchdog")
     getattr(cluster, end)(1)
     eventually(lambda: has_ended(watchdog))

@@ -14,11 +14,12 @@ from typing import Final
 
 from respraft import version
 from respraft.config import parse_address
+from respraft.config.memory import resident_bytes
 from respraft.engine.definition import LOADING, STALE, command
 from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.stats.memory import peak_bytes, resident_bytes
+from respraft.server.stats.memory import peak_bytes
 from respraft.server.stats.status import MemberStatus, NodeState
 
 REDIS_VERSION: Final = "7.0.15"
@@ -122,6 +123,8 @@ def _memory(server: ServerView) -> Fields:
         "number_of_cached_scripts": scripts.scripts,
         "number_of_functions": scripts.functions,
         "number_of_libraries": scripts.libraries,
+        "memory_bytes": server.config.node.memory_bytes,
+        "memory_bytes_human": human(server.config.node.memory_bytes),
         "maxmemory": 0,
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",

@@ -6,12 +6,13 @@ size of the data.
 
 from typing import Final
 
+from respraft.config.memory import resident_bytes
 from respraft.engine.definition import LOADING, STALE, Args, command
 from respraft.engine.documentation import help_reply
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.commands.info import client_bytes, human
 from respraft.server.commands.views import ClientView, ServerView
-from respraft.server.stats.memory import peak_bytes, release_free_memory, resident_bytes
+from respraft.server.stats.memory import peak_bytes, release_free_memory
 
 _HELP: Final = (
     "DOCTOR",

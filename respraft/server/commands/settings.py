@@ -149,6 +149,7 @@ SETTINGS: Final = {
     "maxmemory-eviction-tenacity": _always(10, _NO_EVICTION),
     "maxmemory-policy": _always("noeviction", _NO_EVICTION),
     "maxmemory-samples": _always(5, _NO_EVICTION),
+    "memory-bytes": _fixed(lambda config: config.node.memory_bytes),
     "min-replicas-to-write": _always(0, _MAJORITY),
     "min-slaves-to-write": _always(0, _MAJORITY),
     "notify-keyspace-events": Setting(

@@ -4,8 +4,9 @@ allocator in a process that is only a server."""
 import ctypes
 import gc
 import resource
-from pathlib import Path
 from typing import Final
+
+from respraft.config.memory import resident_bytes
 
 GC_THRESHOLDS: Final = (50_000, 20, 50)
 """Batches create many objects that live for a short time and have no reference cycles. Python's default
@@ -42,15 +43,6 @@ def release_free_memory() -> None:
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)
-
-
-def resident_bytes() -> int:
-    """Return the memory of this process; 0 on a system without /proc."""
-    try:
-        pages = int(Path("/proc/self/statm").read_bytes().split()[1])
-    except OSError:
-        return 0
-    return pages * resource.getpagesize()
 
 
 def peak_bytes() -> int:

@@ -7,13 +7,13 @@ from dataclasses import replace
 from typing import Any
 
 from respraft.config import ClientConfig
+from respraft.config.memory import resident_bytes
 from respraft.engine.command_stats import Meter
 from respraft.engine.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
-from respraft.server.stats.memory import resident_bytes
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import (

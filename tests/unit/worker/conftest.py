@@ -17,10 +17,13 @@ def store(tmp_path):
         yield threaded
 
 
-@pytest.fixture(scope="session")
-def processes(tmp_path_factory):
+@pytest.fixture(scope="module")
+def data_dir(tmp_path_factory):
+    return tmp_path_factory.mktemp("data")
+
+
+@pytest.fixture(scope="module")
+def processes(data_dir):
     """Workers that all tests share. They have enough memory."""
-    with contextlib.closing(
-        ProcessWorkers(tmp_path_factory.mktemp("data"), 1 << 40, jobs.prepare)
-    ) as workers:
+    with contextlib.closing(ProcessWorkers(data_dir, 1 << 40, jobs.prepare)) as workers:
         yield workers

@@ -93,6 +93,7 @@ def test_each_read_sees_the_changes_before_its_start_and_no_later_ones(workers, 
             assert task.result() == {b"stored": b"%d" % (number // 2 * 2), b"buffered": b"%d" % number}
 
 
+@pytest.mark.compiled
 def test_replies_and_large_values_go_to_a_job_and_back(workers, store):
     replies = [OK, ReplyError("ERR", "no"), Pairs([(b"a", 1.5)]), Verbatim("txt", b"x"), {b"a": None}]
     large = [bytes(3 << 20), [b"%d" % number for number in range(50_000)]]

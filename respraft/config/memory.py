@@ -1,0 +1,120 @@
+"""`node.memory_bytes`: its default on this host, and the sizes of caches and buffers that fit into it."""
+
+import contextlib
+import os
+from dataclasses import fields, replace
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from respraft.config.schema import MEMORY_BYTES_MIN, SECTIONS, Config
+from respraft.config.values import GIB, MIB, ConfigError
+
+SMALL_HOST_BYTES: Final = 2 * GIB
+"""If a quarter of the host is less, a node gets this much, but at most three quarters of the host. It is
+enough for a command over a million elements."""
+
+PROCESSES_BYTES: Final = 192 * MIB
+"""What an idle node takes, with its watchdog, its fork server and one worker."""
+
+FULL_SIZE_BYTES: Final = GIB
+"""With this much besides `PROCESSES_BYTES`, caches and buffers have their full default sizes. Most of it is
+left for workers."""
+
+CLIENTS_SHARE: Final = 4
+"""The default of `client.output_buffer_bytes_max` is at most this part of the memory. It shrinks less than
+the others, because it also limits the size of one reply."""
+
+_CACHES: Final = (
+    ("storage", "state_write_buffer_bytes"),
+    ("storage", "row_cache_bytes"),
+    ("storage", "block_cache_bytes"),
+    ("raft", "entry_cache_bytes"),
+)
+"""They fill up in normal operation."""
+
+_BUFFERS: Final = (
+    ("client", "in_flight_bytes_max"),
+    ("raft", "inflight_bytes_max"),
+    ("raft", "unwritten_bytes_max"),
+)
+"""They fill up while a disk or a peer is slow."""
+
+_CLIENTS: Final = ("client", "output_buffer_bytes_max")
+
+
+def host_bytes(root: Path = Path("/")) -> int:
+    """Return the memory of the host, or the lowest limit of this process's cgroups if that is less."""
+    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    for path in _limit_files(root):
+        with contextlib.suppress(OSError, ValueError):  # There is no such file, or it says "max".
+            sizes.append(int(path.read_bytes()))
+    return min(sizes)
+
+
+def resident_bytes(pid: int | None = None) -> int:
+    """Return the memory of a process, or of this one; 0 if it has ended, or on a system without /proc."""
+    try:
+        pages = int(Path(f"/proc/{pid or 'self'}/statm").read_bytes().split()[1])
+    except OSError:
+        return 0
+    return pages * os.sysconf("SC_PAGE_SIZE")
+
+
+def default_bytes(host: int, nodes: int = 1) -> int:
+    """Return the memory for each of some nodes on a host that has `host` bytes."""
+    share = max(host // 4 // nodes, min(host * 3 // 4 // nodes, SMALL_HOST_BYTES))
+    return max(share // MIB * MIB, MEMORY_BYTES_MIN)
+
+
+def fitted(config: Config, host: int) -> Config:
+    """Return the configuration with a number for `node.memory_bytes`, and with sizes that fit into it.
+
+    A size that has its default value shrinks. Any other value stays, and the default memory grows by it.
+
+    Raises:
+        ConfigError: The configuration names a memory that is too small for the caches that it names.
+    """
+    memory = config.node.memory_bytes or default_bytes(host)
+    room = min(memory - PROCESSES_BYTES, FULL_SIZE_BYTES)
+    fitting = {key: _default(key) * room // FULL_SIZE_BYTES for key in (*_CACHES, *_BUFFERS)}
+    fitting[_CLIENTS] = min(_default(_CLIENTS), memory // CLIENTS_SHARE)
+    for (section, name), size in fitting.items():
+        if _value(config, (section, name)) == _default((section, name)):
+            config = replace(config, **{section: replace(getattr(config, section), **{name: size})})
+    larger = [key for key in _CACHES if _value(config, key) > fitting[key]]
+    needed = PROCESSES_BYTES + sum(_value(config, key) for key in _CACHES)
+    if not config.node.memory_bytes:
+        memory += sum(_value(config, key) - fitting[key] for key in larger)
+    elif memory < needed:
+        raise ConfigError(
+            f"node.memory_bytes is {memory}; it must be at least {needed}, to have room for "
+            f"{' and '.join(map('.'.join, larger))}. Raise it, or lower or remove these keys"
+        )
+    return replace(config, node=replace(config.node, memory_bytes=memory))
+
+
+def _value(config: Config, key: tuple[str, str]) -> int:
+    value: int = getattr(getattr(config, key[0]), key[1])
+    return value
+
+
+def _default(key: tuple[str, str]) -> int:
+    [default] = [each.default for each in fields(SECTIONS[key[0]]) if each.name == key[1]]
+    assert isinstance(default, int), "a size is a number"
+    return default
+
+
+def _limit_files(root: Path) -> list[Path]:
+    """Return where the limits of this process's cgroups and of their parents may be, in v1 and v2."""
+    try:
+        lines = (root / "proc/self/cgroup").read_text(encoding="utf-8", errors="replace").splitlines()
+    except OSError:
+        return []
+    files: list[Path] = []
+    for line in lines:
+        _, controllers, name = line.split(":", 2)
+        if not controllers or "memory" in controllers.split(","):
+            file = "memory.limit_in_bytes" if controllers else "memory.max"
+            group = PurePosixPath(name.lstrip("/"))
+            files += [root / "sys/fs/cgroup" / controllers / each / file for each in (group, *group.parents)]
+    return files

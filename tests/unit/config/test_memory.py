@@ -1,0 +1,75 @@
+"""`node.memory_bytes` has a default that suits the host, and caches and buffers fit into it."""
+
+from dataclasses import replace
+
+import pytest
+
+from respraft.config import ConfigError
+from respraft.config.loader import parse
+from respraft.config.memory import default_bytes, fitted, host_bytes
+from respraft.config.values import GIB, MIB
+
+
+def config_with(node="", storage=""):
+    listeners = "".join(
+        f'[{name}]\nlisten = "127.0.0.1:{port}"\n' for port, name in enumerate(("client", "peer", "http"), 1)
+    )
+    return parse(f'{listeners}[node]\ndata_dir = "data"\n{node}\n[storage]\n{storage}')
+
+
+@pytest.mark.parametrize(
+    ("host", "nodes", "expected"),
+    [
+        (64 * GIB, 1, 16 * GIB),
+        (4 * GIB, 1, 2 * GIB),
+        (GIB, 1, 768 * MIB),
+        (512 * MIB, 1, 384 * MIB),
+        (128 * MIB, 1, 256 * MIB),
+        (48 * GIB, 3, 4 * GIB),
+        (4 * GIB, 3, GIB),
+    ],
+)
+def test_the_default_is_a_share_of_the_host(host, nodes, expected):
+    assert default_bytes(host, nodes) == expected
+
+
+@pytest.mark.parametrize(
+    ("groups", "files"),
+    [
+        ("0::/", {"memory.max": 512 * MIB}),
+        ("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 512 * MIB, "memory.max": 600 * MIB}),
+        ("3:cpu:/x\n4:memory:/a:b\n0::/", {"memory/a:b/memory.limit_in_bytes": 512 * MIB}),
+        ("4:memory:/docker/unmounted", {"memory/memory.limit_in_bytes": 512 * MIB}),
+    ],
+)
+def test_the_lowest_limit_of_the_cgroups_counts(tmp_path, groups, files):
+    physical = host_bytes(tmp_path)
+    named = {f"sys/fs/cgroup/{name}": value for name, value in files.items()}
+    for name, value in {"proc/self/cgroup": groups, **named}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{value}\n")
+    assert physical > host_bytes(tmp_path) == 512 * MIB
+
+
+def test_a_large_host_changes_no_size():
+    config = config_with()
+    assert fitted(config, 16 * GIB) == replace(config, node=replace(config.node, memory_bytes=4 * GIB))
+
+
+def test_default_sizes_shrink_and_other_values_stay():
+    config = fitted(config_with(f"memory_bytes = {256 * MIB}", f"row_cache_bytes = {20 * MIB}"), 16 * GIB)
+    assert config.node.memory_bytes == 256 * MIB
+    assert (config.storage.state_write_buffer_bytes, config.storage.row_cache_bytes) == (8 * MIB, 20 * MIB)
+    assert (config.client.in_flight_bytes_max, config.client.output_buffer_bytes_max) == (4 * MIB, 64 * MIB)
+
+
+def test_the_default_memory_grows_by_a_large_cache():
+    config = fitted(config_with(storage=f"block_cache_bytes = {8 * GIB + 36 * MIB}"), 16 * GIB)
+    assert config.node.memory_bytes == 12 * GIB
+
+
+def test_too_little_memory_is_refused():
+    with pytest.raises(ConfigError, match=r"node.memory_bytes is 1000; it must be at least 268435456"):
+        config_with("memory_bytes = 1000")
+    with pytest.raises(ConfigError, match=r"to have room for storage.block_cache_bytes\. Raise it"):
+        fitted(config_with(f"memory_bytes = {GIB}", f"block_cache_bytes = {GIB}"), 16 * GIB)
