@@ -77,9 +77,9 @@ class Row:
 
 
 def _loop(calls: str) -> Callable[[int], Line]:
-    """Return a script that makes about as many calls as the size says."""
+    """Return a script that makes half as many calls as the size says."""
     times = calls.count("redis.call")
-    return lambda n: ["EVAL", f"for i = 1, ARGV[1] do {calls} end", 0, n // times]
+    return lambda n: ["EVAL", f"for i = 1, ARGV[1] do {calls} end", 0, n // 2 // times]
 
 
 def _moves(kind: str) -> list[Row]:
@@ -129,7 +129,7 @@ ROWS: Final = (
         "script LPOP DEL", "list keys", _loop("redis.call('DEL', 'job:' .. redis.call('LPOP', 'list'))"), True
     ),
     Row("DEL half", "keys", lambda n: ["DEL", *_jobs(range(n // 2))], spoils=True),
-    Row("delete_pattern few", "keys", "DELETE_PATTERN job:*9999", spoils=True),
+    Row("delete_pattern few", "keys", "DELETE_PATTERN job:*9999"),
     Row("delete_pattern all", "keys", "DELETE_PATTERN job:*", spoils=True),
 )
 

@@ -28,7 +28,7 @@ PART_ROWS_MIN: Final = 32
 """A part with fewer rows joins the next one, if both together are small enough."""
 
 DISCARDED_MIN: Final = 64
-ROWS_PER_DISCARDED: Final = 1000
+ROWS_PER_DISCARDED: Final = 250
 """`discard_many` writes all counts anew. That pays from so many rows on, and from one in so many."""
 
 
@@ -101,6 +101,10 @@ class Ranks:
 
     def discard_many(self, keys: list[bytes]) -> None:
         """Stop counting deleted rows, whose keys are in order. Other rows are left."""
+        if not are_many(len(keys), len(self)):
+            for key in keys:
+                self.discard(key)
+            return
         old = [(name, count) for _, name, count in self._counts.walk((0, 0))]
         starts = [0, *[bisect_left(keys, name) for name, _ in old[1:]], len(keys)]
         left = [count - (starts[part + 1] - starts[part]) for part, (_, count) in enumerate(old)]

@@ -31,7 +31,6 @@ from respraft.keyspace.record import (
     all_placed,
     placed,
 )
-from respraft.keyspace.rows import RANGE_ROWS_MIN
 
 PACKED_MEMBERS_MAX: Final = 128
 """A sorted set with more members has rows."""
@@ -44,6 +43,9 @@ PACKED_AGAIN_MAX: Final = 32
 
 MANY: Final = 16
 """From this many new members on, the rank index is updated in one batch."""
+
+RANGE_MEMBERS_MIN: Final = 20_000
+"""So many consecutive members leave their order as one range. A queue would pile up shorter ranges."""
 
 _SKIPLIST: Final = b"\1"
 """Flag: Redis would not keep the sorted set as a listpack. It is never cleared."""
@@ -429,7 +431,7 @@ class SortedSet:
     def _remove_rows(self, entries: list[bytes], *, consecutive: bool) -> None:
         """Remove members that are there, in order. Others stay."""
         self._members.delete_all(all_placed(scores.members_of(entries)))
-        if consecutive and len(entries) >= RANGE_ROWS_MIN:
+        if consecutive and len(entries) >= RANGE_MEMBERS_MIN:
             self._orders.drop_range(entries[0], entries[-1] + b"\0")
         else:
             self._orders.delete_all(entries)

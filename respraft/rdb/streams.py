@@ -39,6 +39,8 @@ _DELETED: Final = 1
 _SAME_NAMES: Final = 2
 """Bits of the form of an entry."""
 
+_SMALL_NUMBERS: Final = {b"%d" % number: number for number in range(256)}
+
 _two_longs: Final = struct.Struct(">QQ")
 
 
@@ -279,6 +281,9 @@ def _not_negative(number: int) -> int:
 
 
 def _number(element: bytes) -> int:
+    number = _SMALL_NUMBERS.get(element)
+    if number is not None:
+        return number
     number = as_integer(element)
     if number is None:
         raise BadValue("an element is no number")

@@ -39,6 +39,7 @@ BY_SEED: Final[Table] = {
     ),
     "keyspace.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
     "keyspace.sorted_sets.MANY": (16, 2, 5),
+    "keyspace.sorted_sets.RANGE_MEMBERS_MIN": (2, 5, 20_000),
     "keyspace.member_rows.MANY": (16, 2, 5),
     "keyspace.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
         (3, 2, 1, 4096),
@@ -52,7 +53,7 @@ BY_SEED: Final[Table] = {
     "keyspace.rows.RANGE_ROWS_MIN": (1000, 1, 3),
     "keyspace.member_rows._GET_COST": (4, 0, 1000),  # It decides which rows are charged.
     "keyspace.member_rows._SCANNED_KEYS_MIN": (10_000, 2),
-    "keyspace.ranks.DISCARDED_MIN ROWS_PER_DISCARDED": ((2, 1000), (1, 4), (64, 1000)),
+    "keyspace.ranks.DISCARDED_MIN ROWS_PER_DISCARDED": ((2, 1000), (1, 4), (64, 250)),
     "keyspace.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
     "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
     "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),

@@ -28,6 +28,7 @@ class RanksMachine(RuleBasedStateMachine):
         super().__init__()
         self.patch = pytest.MonkeyPatch()
         for module, name, value in (
+            (ranks, "DISCARDED_MIN", 3),
             (ranks, "PART_ROWS", 3),
             (ranks, "PART_ROWS_MAX", 4),
             (ranks, "PART_ROWS_MIN", 2),

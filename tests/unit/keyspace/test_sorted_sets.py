@@ -28,7 +28,7 @@ class SortedSetMachine(CollectionMachine[SortedSet, dict[bytes, float]]):
             (sorted_sets, "PACKED_MEMBERS_MAX", 6),
             (sorted_sets, "PACKED_AGAIN_MAX", 2),
             (sorted_sets, "MANY", 3),
-            (sorted_sets, "RANGE_ROWS_MIN", 3),
+            (sorted_sets, "RANGE_MEMBERS_MIN", 3),
             (member_rows, "_SCANNED_KEYS_MIN", 4),
             (ranks, "DISCARDED_MIN", 2),
         ]
