@@ -3,6 +3,7 @@
 `hash_expiry.py` has the commands that give fields a TTL.
 """
 
+from collections.abc import Callable
 from fractions import Fraction
 from operator import itemgetter
 from typing import Final
@@ -26,7 +27,8 @@ from respraft.engine.sampling import draw
 from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.hashes import Hash
 from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
-from respraft.resp.replies import OK, FlatMap, Pairs, SimpleString
+from respraft.resp.large_replies import Array
+from respraft.resp.replies import OK, FlatMap, Pairs, Reply, SimpleString
 
 _DRAWN_WITH_VALUES_MAX: Final = INT64_MAX // 2
 """The highest count that Redis takes for HRANDFIELD ... WITHVALUES."""
@@ -103,21 +105,21 @@ def hexists(ctx: Context, args: Args) -> int:
 
 
 @command("HGETALL", arity=2, flags=READONLY, keys=FIRST)
-def hgetall(ctx: Context, args: Args) -> FlatMap:
+def hgetall(ctx: Context, args: Args) -> Reply:
     """Return all fields with their values."""
-    return FlatMap(_read_all(ctx, args))
+    return _read_all(ctx, args, FlatMap)
 
 
 @command("HKEYS", arity=2, flags=READONLY, keys=FIRST)
-def hkeys(ctx: Context, args: Args) -> list[bytes]:
+def hkeys(ctx: Context, args: Args) -> Reply:
     """Return all fields."""
-    return _read_all(ctx, args)[::2]
+    return _read_all(ctx, args, lambda flat: flat[::2])
 
 
 @command("HVALS", arity=2, flags=READONLY, keys=FIRST)
-def hvals(ctx: Context, args: Args) -> list[bytes]:
+def hvals(ctx: Context, args: Args) -> Reply:
     """Return all values."""
-    return _read_all(ctx, args)[1::2]
+    return _read_all(ctx, args, lambda flat: flat[1::2])
 
 
 @command("HINCRBY", arity=4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=5)
@@ -190,16 +192,17 @@ def _put_all(ctx: Context, args: Args) -> int:
     return new
 
 
-def _read_all(ctx: Context, args: Args) -> list[bytes]:
-    """Return the first field of the hash args[1], its value, the second field, its value, and so on."""
+def _read_all(ctx: Context, args: Args, shape: Callable[[list[bytes]], Array]) -> Reply:
+    """Return what `shape` makes of the first field of the hash args[1], its value, the second field, and so
+    on."""
     found = ctx.open(Hash, args[1])
     if not found.collection:
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
-        return found.flat()
+        return shape(found.flat())
     ctx.budget.spend_bytes(found.size)
 
-    def part(first: int, last: int) -> list[bytes]:
-        return [each for item in found.items_at(list(range(first, last))) for each in item]
+    def part(first: int, last: int) -> Array:
+        return shape([each for item in found.items_at(list(range(first, last))) for each in item])
 
     return read_all(ctx, args, found, found.places, part)
 

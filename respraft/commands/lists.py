@@ -32,7 +32,7 @@ from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.lists import CHUNK_ELEMENTS_MAX, List, Spend, spend_nothing
 from respraft.keyspace.record import LIST
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
-from respraft.resp.replies import NULL_ARRAY, OK, NullArray, SimpleString
+from respraft.resp.replies import NULL_ARRAY, OK, NullArray, Reply, SimpleString
 
 ELEMENTS_AT_ONCE: Final = 32
 """A search looks at whole chunks in C. This many elements are charged as one."""
@@ -108,7 +108,7 @@ def lindex(ctx: Context, args: list[bytes]) -> bytes | None:
 
 
 @command("LRANGE", arity=4, flags=READONLY, keys=FIRST)
-def lrange(ctx: Context, args: list[bytes]) -> list[bytes]:
+def lrange(ctx: Context, args: list[bytes]) -> Reply:
     """LRANGE key start stop."""
     start, stop = parse_int64(args[2]), parse_int64(args[3])
     found = ctx.open(List, args[1])

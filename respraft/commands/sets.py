@@ -27,7 +27,7 @@ from respraft.engine.sampling import draw
 from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.sets import Set
 from respraft.resp.errors import ReplyError, syntax_error
-from respraft.resp.replies import SetReply
+from respraft.resp.replies import Reply, SetReply
 
 _LIMITED_AT_ONCE: Final = 1000
 """Members that SINTERCARD with a limit looks at before it checks the limit."""
@@ -93,15 +93,15 @@ def scard(ctx: Context, args: Args) -> int:
 
 
 @command("SMEMBERS", arity=2, flags=READONLY, keys=FIRST)
-def smembers(ctx: Context, args: Args) -> SetReply:
+def smembers(ctx: Context, args: Args) -> Reply:
     """Return all members."""
     found = ctx.open(Set, args[1])
     if not found.collection:
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
         return SetReply(list(found.members()))
     ctx.budget.spend_bytes(found.size)
-    return SetReply(
-        read_all(ctx, args, found, len(found), lambda first, last: found.members_at(list(range(first, last))))
+    return read_all(
+        ctx, args, found, len(found), lambda first, last: SetReply(found.members_at(list(range(first, last))))
     )
 
 

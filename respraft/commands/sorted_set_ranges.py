@@ -21,9 +21,10 @@ from respraft.engine.sliced_reads import SLICE_ELEMENTS, read_all
 from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score, members_of, pairs_of
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error
-from respraft.resp.replies import Pairs
+from respraft.resp.large_replies import Array
+from respraft.resp.replies import EncodedParts, Pairs, Reply
 
-_Element = TypeVar("_Element")
+_Array = TypeVar("_Array", bound=Array)
 
 Interval: TypeAlias = tuple[bytes, bytes | None]
 
@@ -49,37 +50,37 @@ class _Range(NamedTuple):
 
 
 @command("ZRANGE", arity=-4, flags=READONLY, keys=FIRST, work=3)
-def zrange(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrange(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]."""
     return _reply(ctx, args, _parse_range(args[2:]))
 
 
 @command("ZREVRANGE", arity=-4, flags=READONLY, keys=FIRST, work=3)
-def zrevrange(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrevrange(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGE key start stop [WITHSCORES]."""
     return _reply(ctx, args, _parse_range(args[2:], by=RANK, reverse=True))
 
 
 @command("ZRANGEBYSCORE", arity=-4, flags=READONLY, keys=FIRST, work=8)
-def zrangebyscore(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrangebyscore(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=SCORE, reverse=False))
 
 
 @command("ZREVRANGEBYSCORE", arity=-4, flags=READONLY, keys=FIRST, work=8)
-def zrevrangebyscore(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrevrangebyscore(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=SCORE, reverse=True))
 
 
 @command("ZRANGEBYLEX", arity=-4, flags=READONLY, keys=FIRST, work=14)
-def zrangebylex(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrangebylex(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGEBYLEX key min max [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=MEMBER, reverse=False))
 
 
 @command("ZREVRANGEBYLEX", arity=-4, flags=READONLY, keys=FIRST, work=14)
-def zrevrangebylex(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
+def zrevrangebylex(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGEBYLEX key max min [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=MEMBER, reverse=True))
 
@@ -88,7 +89,9 @@ def zrevrangebylex(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
 def zrangestore(ctx: Context, args: list[bytes]) -> int:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     wanted = _parse_range(args[3:], stores=True)
-    return store(ctx, args[1], _find(ctx, args, args[2], wanted, list), "zrangestore")
+    entries: list[bytes] | EncodedParts = _find(ctx, args, args[2], wanted, list)
+    assert isinstance(entries, list), "a write is not sliced"
+    return store(ctx, args[1], entries, "zrangestore")
 
 
 @command("ZCOUNT", arity=4, flags=READONLY | FAST, keys=FIRST, work=5)
@@ -181,9 +184,9 @@ def _parse_range(
     return _Range(kind, low, high, bool(reverse), offset, count, with_scores)
 
 
-def _reply(ctx: Context, args: list[bytes], wanted: _Range) -> list[bytes] | Pairs:
+def _reply(ctx: Context, args: list[bytes], wanted: _Range) -> Reply:
     if wanted.with_scores:
-        return Pairs(_find(ctx, args, args[1], wanted, pairs_of))
+        return _find(ctx, args, args[1], wanted, lambda entries: Pairs(pairs_of(entries)))
     if wanted.by != RANK:
         return _find(ctx, args, args[1], wanted, members_of)
     start, stop = parse_int64(wanted.low), parse_int64(wanted.high)
@@ -202,8 +205,8 @@ def _find(
     args: list[bytes],
     key: bytes,
     wanted: _Range,
-    shape: Callable[[Iterable[bytes]], list[_Element]],
-) -> list[_Element]:
+    shape: Callable[[Iterable[bytes]], _Array],
+) -> _Array | EncodedParts:
     """Return what `shape` makes of the entries of a range."""
     if wanted.by == RANK:
         start, stop = parse_int64(wanted.low), parse_int64(wanted.high)
@@ -220,14 +223,14 @@ def _find(
                 return shape(_by_any_member(found, limits, wanted))
             interval = _by_member(found, limits)
         if wanted.offset < 0:
-            return []
+            return shape(())
         most = len(found) if wanted.most < 0 else min(wanted.most, len(found))
         if most <= SLICE_ELEMENTS:
             spend_on_ranks(ctx, found, 1)
             entries = found.entries(*interval, reverse=wanted.reverse, skipped=wanted.offset)
-            elements = shape(islice(entries, most))
-            spend_on_elements(ctx, found, len(elements))
-            return elements
+            taken = list(islice(entries, most))
+            spend_on_elements(ctx, found, len(taken))
+            return shape(taken)
         first, last = _positions(ctx, found, interval)
         start = min(wanted.offset, last - first)
         stop = min(start + most, last - first)
@@ -235,10 +238,10 @@ def _find(
         ahead = len(found) - last if wanted.reverse else first
         start, stop = ahead + start, ahead + stop
     if start == stop:
-        return []
+        return shape(())
     spend_on_ranks(ctx, found, 2)
 
-    def part(first: int, last: int) -> list[_Element]:
+    def part(first: int, last: int) -> _Array:
         position = len(found) - 1 - start - first if wanted.reverse else start + first
         return shape(islice(found.entries_from(position, reverse=wanted.reverse), last - first))
 

@@ -124,7 +124,7 @@ class Calls:
             if definition.keys is FIRST:
                 keys.append(args[1])
             else:
-                keys.extend(keys_of(definition, args))
+                keys.extend(keys_of(definition, args)[:PREFETCH_KEYS_MAX])
             if len(keys) > PREFETCH_KEYS_MAX:
                 break
         return wanted

@@ -26,9 +26,11 @@ from respraft.engine.long_commands import (
     count_dropped,
     error_of,
 )
-from respraft.engine.outcomes import NeedsLog, Outcome, replies_of
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.outcomes import KeysRead, NeedsLog, Outcome, replies_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import InWorker, RunLater, Verdict
+from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.replies import size_of
 from respraft.storage.state_interface import StateStore
 from respraft.worker.interface import Task, TaskState, Workers
@@ -221,9 +223,16 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
         reply_bytes += size_of(replies_of([outcome])[0])
         outcomes.append(outcome)
     meter.lookups.end()
-    *earlier, last = [call.args for call in job.calls if not call.revision]
-    meter.count(earlier, meter.clock_s())
-    return _Result(outcomes, took_s.index(max(took_s)), job.counting.counted(meter, last))
+    reads = [call.args for call in job.calls if not call.revision]
+    if is_large(replies_of(outcomes)):
+        outcomes = list(map(_encoded, reads, outcomes))
+    meter.count(reads[:-1], meter.clock_s())
+    return _Result(outcomes, took_s.index(max(took_s)), job.counting.counted(meter, reads[-1]))
+
+
+def _encoded(args: Args, outcome: Outcome) -> Outcome:
+    reply = encode_ahead(replies_of([outcome])[0], is_transaction=args[0] == TRANSACTION)
+    return KeysRead(reply) if isinstance(outcome, KeysRead) else reply
 
 
 def _executor(job: _Job, keyspace: Keyspace, meter: Meter) -> Executor:

@@ -19,6 +19,7 @@ from respraft.engine.outcomes import KeysRead, Outcome, replies_of
 from respraft.engine.packed_effects import PackedEffects, of_kinds, pack
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import Kept, LongWrite
+from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.local_count import LocalCount
 from respraft.resp.replies import Reply, checksum
 from respraft.storage.state_interface import StateStore
@@ -115,7 +116,7 @@ def _run(
     keyspace.commit(write.meta(fingerprint))
     keyspace.begin_flush()()
     return _Result(
-        reply,
+        encode_ahead(reply, is_transaction=write.command[0] == TRANSACTION) if is_large([reply]) else reply,
         isinstance(outcomes[0], KeysRead),
         _published(write.command, reply),
         fingerprint,

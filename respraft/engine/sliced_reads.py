@@ -1,8 +1,8 @@
 """Sliced reads: a command that returns a large collection reads one slice a turn, so other clients go on.
 
-In each turn the command's function runs from its beginning. It gets the elements of the earlier slices from
-here, and reads the next ones. If the key has changed in between, it begins anew, because a reply shows the
-state at one moment.
+In each turn the command's function runs from its beginning, and reads the next slice, which is encoded at
+once. That is cheaper than a worker, which needs a copy of the state. If the key has changed in between, the
+read begins anew, because a reply shows the state at one moment.
 
 Nested commands and the reads in a log entry are not sliced, because the state must not change around them.
 """
@@ -15,29 +15,34 @@ from respraft.engine.context import Context
 from respraft.engine.definition import Args
 from respraft.engine.key_scan import all_keys, scan_keys
 from respraft.keyspace.collection import Value
-from respraft.resp.replies import size_of
+from respraft.resp.large_replies import Array, ArrayEncoder
+from respraft.resp.replies import EncodedParts, size_of
 
 SLICE_ELEMENTS: Final = 10_000
 """Elements of a slice: about 10 ms."""
 
 RESTARTS_MAX: Final = 3
-"""A read that has begun anew so often reads the rest in one turn. Otherwise writes to the key could keep it
-from ending."""
+"""A read that has begun anew so often is not sliced: writes to the key could keep it from ending. It runs in
+a worker if it is long. If it may not be long, it takes one turn."""
 
 _Element = TypeVar("_Element")
+_Array = TypeVar("_Array", bound=Array)
 
 
 class _Progress:
     """What a read has so far."""
 
-    __slots__ = ("elements", "held", "position", "record", "restarts")
+    __slots__ = ("elements", "encoder", "held", "position", "record", "restarts")
 
     def __init__(self, record: bytes | None = None, restarts: int = 0) -> None:
         self.record = record
         """The record of the key. Every change of the collection changes it."""
         self.restarts = restarts
         self.position = 0
+        self.encoder = ArrayEncoder()
+        """Has the slices of a collection."""
         self.elements: list[Any] = []
+        """What was found among the keys."""
         self.held = 0
         """Bytes that the elements count for in the budget of each turn."""
 
@@ -62,16 +67,16 @@ class Unfinished(Exception):
 
 
 def read_all(
-    ctx: Context, args: Args, found: Value, size: int, part: Callable[[int, int], list[_Element]]
-) -> list[_Element]:
-    """Return all elements that a command asks for, however many they are.
+    ctx: Context, args: Args, found: Value, size: int, part: Callable[[int, int], _Array]
+) -> _Array | EncodedParts:
+    """Return a reply with all elements that a command asks for, however many they are.
 
     Args:
         ctx: The command's.
         args: The command, as its function has got it; args[1] is the key.
         found: The collection.
         size: Number of elements.
-        part: Returns the elements from one position up to another one.
+        part: Returns a reply with the elements from one position up to another one.
 
     Raises:
         Unfinished: There are more slices.
@@ -82,15 +87,18 @@ def read_all(
     progress, record = _take_progress(args), ctx.data.get(args[1])
     if progress is None or progress.record != record:
         progress = _Progress(record, 0 if progress is None else progress.restarts + 1)
+    if progress.restarts >= RESTARTS_MAX and ctx.budget.may_be_long:
+        spend_on_elements(ctx, found, size)
+        return part(0, size)
     start = progress.position
     stop = min(size, start + SLICE_ELEMENTS) if progress.restarts < RESTARTS_MAX else size
     ctx.budget.set_held(ctx.budget.held + progress.held)
-    progress.elements += part(start, stop)
+    progress.encoder.add(part(start, stop))
     progress.held = ctx.budget.held
     progress.position = stop
     if stop < size:
         raise Unfinished(args, progress)
-    return progress.elements
+    return progress.encoder.reply()
 
 
 def read_keys(

@@ -19,7 +19,7 @@
     Verbatim                  bulk string              =8 txt:text
     SimpleString, OK          +OK                      +OK
     ReplyError                -ERR text                -ERR text
-    Encoded                   as it was encoded before
+    Encoded, EncodedParts     as it was encoded before
 
 A command returns these values, and does not need to know the protocol of the client. `str` is not possible;
 use bytes or `SimpleString`.
@@ -139,6 +139,16 @@ class Encoded:
     """What follows in both protocols."""
 
 
+@dataclass(frozen=True, slots=True)
+class EncodedParts:
+    """A large reply whose bytes exist already (`large_replies.py`)."""
+
+    resp2: list[bytes]
+    resp3: list[bytes]
+    size: int
+    """What `size_of` has returned for it before."""
+
+
 class NullArray:
     """The type of NULL_ARRAY, which is a missing array. An empty array is `[]`."""
 
@@ -185,6 +195,7 @@ Reply: TypeAlias = (
     | Decimal
     | BigNumber
     | Encoded
+    | EncodedParts
     | NullArray
     | ReplyError
     | None
@@ -208,6 +219,8 @@ def size_of(reply: Reply) -> int:
         return max(len(reply.resp2), len(reply.resp3)) + len(reply.rest)
     if isinstance(reply, (SetReply, Pairs, PairMap, FlatMap, Push, Several)):
         return _size_of_all(reply.items)
+    if isinstance(reply, EncodedParts):
+        return reply.size
     if isinstance(reply, dict):
         return _size_of_all(list(reply.items()))
     if isinstance(reply, (SimpleString, ReplyError)):
@@ -346,7 +359,7 @@ def _append_pairs(parts: list[bytes], reply: Pairs, protocol: int) -> None:
     flat: list[Reply] = []
     for name, value in reply.items:
         flat.append(name)
-        flat.append(_digits(value) if type(value) is float else value)
+        flat.append(digits_of(value) if type(value) is float else value)
     _append_all(parts, flat, protocol)
 
 
@@ -409,12 +422,13 @@ def _append_local_count(parts: list[bytes], reply: int, protocol: int) -> None:
 
 def _append_float(parts: list[bytes], reply: float, protocol: int) -> None:
     if protocol == RESP2:
-        _append_all(parts, (_digits(reply),), protocol)
+        _append_all(parts, (digits_of(reply),), protocol)
     else:
-        parts.append(b",%b\r\n" % _digits(reply))
+        parts.append(b",%b\r\n" % digits_of(reply))
 
 
-def _digits(number: float) -> bytes:
+def digits_of(number: float) -> bytes:
+    """Return a double as both protocols spell it."""
     if 0 < abs(number) < _WHOLE_MAX and (whole := int(number)) == number:
         return b"%d" % whole  # Faster than formatting a float.
     # As in Redis 7.0, which sends 0.1 as 0.10000000000000001.
@@ -438,6 +452,10 @@ def _append_big_number(parts: list[bytes], reply: BigNumber, protocol: int) -> N
 def _append_encoded(parts: list[bytes], reply: Encoded, protocol: int) -> None:
     parts.append(reply.resp2 if protocol == RESP2 else reply.resp3)
     parts.append(reply.rest)
+
+
+def _append_encoded_parts(parts: list[bytes], reply: EncodedParts, protocol: int) -> None:
+    parts.extend(reply.resp2 if protocol == RESP2 else reply.resp3)
 
 
 def _append_null_array(parts: list[bytes], reply: NullArray, protocol: int) -> None:
@@ -464,6 +482,7 @@ _APPEND_BY_TYPE: Final[dict[type, Callable[[list[bytes], Any, int], None]]] = {
     Decimal: _append_decimal,
     BigNumber: _append_big_number,
     Encoded: _append_encoded,
+    EncodedParts: _append_encoded_parts,
     NullArray: _append_null_array,
     Later: _append_null_array,
 }

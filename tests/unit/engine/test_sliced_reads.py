@@ -7,7 +7,7 @@ import pytest
 from respraft.commands import sorted_set_ranges
 from respraft.commands.cluster import slot_of
 from respraft.commands.registry import lookup
-from respraft.engine import sliced_reads
+from respraft.engine import budget, sliced_reads
 from respraft.engine.budget import ENTRY_READ_BYTES_MAX
 from respraft.engine.costs import READ_ELEMENT_BYTES
 from respraft.engine.effects import KEY_READS
@@ -105,12 +105,21 @@ def test_a_read_begins_anew_when_its_key_changes(machine: KeyspaceMachine) -> No
 
 
 def test_a_read_ends_although_its_key_changes_all_the_time(machine: KeyspaceMachine) -> None:
-    long = [[b"LRANGE", b"list", b"0", b"-1"]]
+    long = [[b"LRANGE", b"list", b"0", b"999"]]
     for _ in range(10):
         if replies := turn(machine, long):
             break
-        write(machine, [b"LSET", b"list", b"0", b"000"])
+        write(machine, [b"RPUSH", b"list", b"new"])
     assert encode_all(replies, RESP3) == encode(NUMBERS, RESP3)
+
+
+def test_a_read_whose_key_changes_all_the_time_moves_to_a_worker(machine, monkeypatch):
+    monkeypatch.setattr(budget, "READ_WORK_MAX", 500)
+    machine.use_level(3)
+    long = [[b"LRANGE", b"list", b"0", b"999"]]
+    while not (replies := turn(machine, long)):
+        write(machine, [b"RPUSH", b"list", b"new"])
+    assert replies[0].run.finish() == [NUMBERS]
 
 
 def test_a_long_read_between_the_writes_of_an_entry_ends_at_once(machine: KeyspaceMachine) -> None:
