@@ -43,7 +43,6 @@ class Answer(msgspec.Struct, frozen=True, gc=False):
     unrun: Sequence[Command] = ()  # Reads that did not fit into the turn. The client submits them again.
     index: Index = 0  # The log entry with the group's writes; 0 if it has none.
     position: int = 0  # The position of the first write in that entry.
-    is_late: bool = False  # It has waited for a worker. The keys that it has read may have changed meanwhile.
 
 
 def refuse(groups: Iterable[CommandGroup], reason: Refusal) -> list[Answer]:

@@ -35,12 +35,14 @@ class _Job:
 class _Held:
     """The group of a client, of which some replies are placeholders."""
 
-    def __init__(self, group: CommandGroup) -> None:
+    def __init__(self, group: CommandGroup, now_ms: float) -> None:
         self.group = group
         self.jobs: dict[ReadRun, _Job] = {}
         self.later: list[Command] = []  # Its last reads, which have not run.
         self.answer: Answer | None = None  # None: some of its writes have not run yet.
         self.is_cancelled = False
+        self.noted_ms = now_ms
+        self.since_ms: float | None = None  # The first later turn.
 
 
 class LongReads:
@@ -49,6 +51,7 @@ class LongReads:
         self._at_entry = at_entry
         self._jobs: dict[ReadRun, _Job] = {}  # Those that have not ended.
         self._held: dict[int, _Held] = {}  # By the identity of the client.
+        self._now_ms = 0.0
 
     def note(self, group: CommandGroup, replies: Sequence[Reply], now_ms: float) -> None:
         """Hold back the next answer to a group if there are placeholders among these replies of it."""
@@ -56,7 +59,7 @@ class LongReads:
             if isinstance(reply, (InWorker, RunLater)):
                 held = self._held.get(id(group.client))
                 if held is None:
-                    held = self._held[id(group.client)] = _Held(group)
+                    held = self._held[id(group.client)] = _Held(group, now_ms)
                 if isinstance(reply, RunLater):
                     held.later.append(reply.command)
                     continue
@@ -68,6 +71,7 @@ class LongReads:
         """Take the answers of a turn. Return those that are complete, also of earlier turns."""
         if not self._held:
             return answers
+        self._now_ms = now_ms
         for job in list(self._jobs.values()):
             self._look_at(job, now_ms)
         complete: list[Answer] = []
@@ -78,6 +82,8 @@ class LongReads:
             else:
                 waiting.answer = answer
         for key, held in list(self._held.items()):
+            if held.since_ms is None and now_ms > held.noted_ms:
+                held.since_ms = now_ms
             if held.answer is not None and all(job.has_ended for job in held.jobs.values()):
                 del self._held[key]
                 complete += self._completed(held, held.answer)
@@ -89,6 +95,15 @@ class LongReads:
             LongReadStatus(run.commands[0], run.database, now_ms - job.since_ms)
             for run, job in self._jobs.items()
         ]
+
+    def clients(self) -> list[Client]:
+        """Return the clients whose reads have taken their place in the order, and have no answer yet."""
+        return [held.group.client for held in self._held.values()]
+
+    def waited_ms(self, client: Client) -> float:
+        """Return how long a client has waited for a worker, without the turn in which that began."""
+        held = self._held.get(id(client))
+        return 0.0 if held is None or held.since_ms is None else self._now_ms - held.since_ms
 
     def kill(self, matches: Callable[[Command], bool]) -> int:
         """End the workers that have a matching read, and return how many. Their reads get an error."""
@@ -149,7 +164,6 @@ class LongReads:
                 count=answer.count - len(held.later),
                 replies=replies,
                 unrun=held.later or answer.unrun,
-                is_late=bool(held.jobs),
             )
         ]
 

@@ -25,7 +25,7 @@ from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError, diverged
 from respraft.server.clients.auth import Accounts
-from respraft.server.clients.blocking import BlockedClients
+from respraft.server.clients.blocking import BlockedClients, Request
 from respraft.server.clients.gate import Gate
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
@@ -40,6 +40,7 @@ from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
+from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.registry import ConnectionRegistry
 from respraft.server.pubsub.change_feed import SETTING, ChangeFeed
 from respraft.server.pubsub.keyspace_notifications import KeyspaceNotifications, present_setting
@@ -164,6 +165,7 @@ class Server:
             self.table,
             self.clients.by_id.get,
             subscribes=self.subscriptions.has,
+            long_readers=self._long_readers,
         )
         self.tracking.limit(self.config.client.tracking_keys_max)
         self.monitors = Monitors(
@@ -327,6 +329,16 @@ class Server:
     def _report_commit(self, follower: NodeId) -> None:
         self._driver.wake()
         self.replica.leading.report_commit(follower)
+
+    def _long_readers(self) -> list[Any]:
+        """Return the connections that wait for a long read, also with a blocking command."""
+        readers: list[Any] = []
+        for client in self.replica.long_reads.clients():
+            if isinstance(client, Request):
+                readers += [blocked.client for blocked in client.clients]
+            elif isinstance(client, ClientConnection):
+                readers.append(client)
+        return readers
 
     def _monitors_changed(self) -> None:
         for client in self.clients.by_id.values():

@@ -6,6 +6,9 @@ key changes, and forgets the key. In broadcast mode a client hears of all change
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
 Without REDIRECT, a client gets the replies and the invalidations of a turn together. So it never uses an old
 value after its own write.
+
+The reply to a long read comes later, and shows the keys as they were when it began. If they have changed
+meanwhile, their invalidation follows the reply.
 """
 
 from collections import Counter, OrderedDict, deque
@@ -52,6 +55,9 @@ FORGOTTEN_AT_ONCE: Final = 1000
 OWN_GROUPS: Final = 64
 """Groups of a client whose effects may still be under way. See `Tracking.own`."""
 
+MISSED_MAX: Final = 100_000
+"""Changed keys that are noted for a client while it waits for a long read. Then it must drop its cache."""
+
 _KEEP_CACHING: Final = (b"CLIENT|", b"MULTI", b"EXEC", HELD)
 """After commands whose names begin like this, CLIENT CACHING still concerns the next command."""
 
@@ -64,6 +70,7 @@ class Tracking:
         "broken",
         "caching",
         "group",
+        "missed",
         "no_loop",
         "opt_in",
         "opt_out",
@@ -88,6 +95,8 @@ class Tracking:
         """The client does not want to hear of its own changes."""
         self.group: CommandGroup | None = None
         """The commands under way."""
+        self.missed: set[int] | None = set()
+        """Hashes of the keys that have changed during its long read. None: any key may have changed."""
         self.own: deque[range] = deque(maxlen=OWN_GROUPS)
         """Revisions of the client's last groups of writes, for `no_loop`."""
         self.broken = False
@@ -117,6 +126,7 @@ class TrackingTable(EffectReceiver):
         find_client: Callable[[int], Client | None],
         *,
         subscribes: Callable[[Any], bool],
+        long_readers: Callable[[], Iterable[Client]] = tuple,
     ) -> None:
         """Begin without clients. Effects are only collected while there are some.
 
@@ -125,11 +135,13 @@ class TrackingTable(EffectReceiver):
             table: Knows which arguments are keys.
             find_client: Returns a connection by its id.
             subscribes: Tells whether a connection has subscriptions.
+            long_readers: Returns the connections that wait for a long read.
         """
         self._effects = effects
         self._table = table
         self._find_client = find_client
         self._subscribes = subscribes
+        self._long_readers = long_readers
         self._clients: dict[Client, None] = {}
         # Key -> id of a reader -> revision. The reader has seen its own writes below this revision.
         self._by_key: OrderedDict[bytes, dict[int, int]] = OrderedDict()
@@ -217,15 +229,15 @@ class TrackingTable(EffectReceiver):
             for args in commands:
                 self._remember(client.id, self._keys_read(args), tracking.own[-1].stop if tracking.own else 0)
 
-    def _replies_late(self, client: Client) -> None:
-        """Tell a client to drop its cache. Send this message after the replies of this turn.
+    def _replies_late(self, client: Client, keys: list[bytes] | None) -> None:
+        """Tell a client to drop keys, or its whole cache. Send this message after the replies of this turn.
 
-        Some of these replies are from an earlier turn, so their keys may have changed.
+        Some of these replies show the state of an earlier turn, so their keys may have changed.
         """
 
         def tell(_reply: object) -> None:
             if client.tracking is not None:
-                self._tell(client, None)
+                self._tell(client, keys)
 
         self._effects.when_delivered().when_resolved(tell)
 
@@ -239,8 +251,14 @@ class TrackingTable(EffectReceiver):
         revision = (answer.index << PLACE_BITS) + answer.position
         if answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
-        if group.replies or answer.is_late:
-            self._replies_late(client)
+        if group.replies or tracking.missed is None:
+            self._replies_late(client, None)
+        elif tracking.missed:
+            read = [key for _, args in group.reads for key in self._keys_read(args)]
+            if stale := [key for key in dict.fromkeys(read) if hash(key) in tracking.missed]:
+                self._replies_late(client, stale)
+        if tracking.missed is None or tracking.missed:
+            tracking.missed = set()
         caching, tracking.caching = tracking.caching, False
         if tracking.broadcast:
             return
@@ -316,13 +334,25 @@ class TrackingTable(EffectReceiver):
         changed: dict[bytes, list[int]] = {}
         for effect in effects:
             changed.setdefault(effect.key, []).append(effect.revision)
+        self._note_missed(changed)
         self._tell_all(changed)
 
     def on_effects_missed(self) -> None:
         """Tell all clients that any key may have changed."""
         self._forget_keys()
+        self._note_missed(None)
         for client in list(self._clients):
             self._tell(client, None)
+
+    def _note_missed(self, keys: Iterable[bytes] | None) -> None:
+        """Note changed keys for the clients that wait for a long read. None: any key may have changed."""
+        for client in self._long_readers():
+            tracking = client.tracking
+            if tracking is None or tracking.missed is None:
+                continue
+            tracking.missed.update(map(hash, keys or ()))
+            if keys is None or len(tracking.missed) > MISSED_MAX:
+                tracking.missed = None
 
     def _tell_all(self, changed: dict[bytes, list[int]]) -> None:
         """Tell the clients of changed keys. Each key comes with the revisions of its changes."""

@@ -51,6 +51,10 @@ LOCAL_COMMANDS_MAX: Final = 64
 NAME_BYTES_MAX: Final = 256
 """A connection keeps so much of the name of its last command. Only unknown commands have longer names."""
 
+GIVEN_UP_MS: Final = 50.0
+"""A client that stops sending after it has waited so long for a long read has gone. One that only closes its
+side of the connection, as `nc` does, does so at once."""
+
 _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 """Ends the wait of a client that has gone, or whose user was deleted."""
 
@@ -207,6 +211,8 @@ class ClientConnection(ClientSocket):
     def eof_received(self) -> bool:
         """Note that no more data comes. Return True to keep the connection until all is answered."""
         self._ended = True
+        if self.in_flight and self._registry.long_read_ms(self) >= GIVEN_UP_MS:
+            return False
         self.end_wait()
         return self.in_flight or not self._queue.empty
 

@@ -6,6 +6,7 @@ from typing import Protocol
 from respraft.net.limited_log import LimitedLog
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
+from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.gate import Gate
@@ -46,6 +47,8 @@ class Registry(Protocol):
 
     def congested(self, client: Client) -> bool: ...
 
+    def long_read_ms(self, client: Client) -> float: ...
+
     def answer_soon(self, answer: Answer) -> None: ...
 
     def relieve(self) -> None: ...
@@ -56,6 +59,9 @@ class ReplicaView(Protocol):
 
     @property
     def congested(self) -> bool: ...
+
+    @property
+    def long_reads(self) -> LongReads: ...
 
     def client_gone(self, client: Client) -> None: ...
 

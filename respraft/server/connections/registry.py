@@ -190,6 +190,10 @@ class ConnectionRegistry:
         late, self._late = self._late, []
         give(late)
 
+    def long_read_ms(self, client: ClientConnection) -> float:
+        """Return how long a client has waited for the worker of a long read."""
+        return self._replica.long_reads.waited_ms(client)
+
     def congested(self, client: ClientConnection) -> bool:
         """Tell whether a client's socket must not be read now. `resume_reading` continues later."""
         if self._replica.congested:

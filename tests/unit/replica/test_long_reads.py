@@ -83,7 +83,6 @@ def test_a_long_read_sees_the_state_at_its_start_while_the_node_goes_on(one, com
     assert (one.replies("reader"), one.replies("other")) == ([], [1, 0])
     one.end_workers()
     assert one.replies("reader") == [200, reply]
-    assert one.node.answers["reader"][0].is_late
 
 
 def test_the_copy_has_flushed_and_buffered_changes(one):
@@ -206,6 +205,16 @@ def test_a_disconnect_ends_the_worker(one):
     assert one.tasks
     one.node.replica.client_gone("reader")
     assert not one.tasks
+
+
+def test_the_wait_of_a_client_does_not_include_its_first_try(one):
+    one.send("reader", LONG)
+    one.cluster.now_ms += 1000
+    one.cluster.advance(30)
+    assert one.long_reads.clients() == ["reader"]
+    assert (one.long_reads.waited_ms("reader"), one.long_reads.waited_ms("other")) == (20, 0)
+    one.end_workers()
+    assert not one.long_reads.clients()
 
 
 def test_scripts_are_listed_and_killed(one):

@@ -90,10 +90,15 @@ class Node:
     def __init__(self) -> None:
         self.clients = {1: Cache(1, protocol=RESP3), 2: Cache(2)}
         self.subscribers: list[Cache] = []
+        self.long_readers: list[Cache] = []
         self._passes: list[Callable[[], None]] = []
         effects = EffectQueue(want=lambda _kinds: None, call_soon=self._passes.append)
         self.table = module.TrackingTable(
-            effects, COMMANDS, self.clients.get, subscribes=self.subscribers.__contains__
+            effects,
+            COMMANDS,
+            self.clients.get,
+            subscribes=self.subscribers.__contains__,
+            long_readers=lambda: self.long_readers,
         )
         self.tracking = module.Tracking()
         self.table.begin(self.clients[1], self.tracking)
@@ -116,6 +121,27 @@ def test_a_connection_with_resp2_gets_invalidations_only_if_it_subscribes(subscr
     node.read(b"k")
     node.table.on_effects([KeyEffect(STRING_EVENT, "set", b"k", 0, 1 << 20)])
     assert bool(node.clients[2].pushed) == subscribes
+
+
+@pytest.mark.parametrize("broadcast", [False, True])
+@pytest.mark.parametrize(("keys", "stale"), [([b"other"], []), ([b"b", b"other"], [[b"b"]]), (None, [None])])
+def test_keys_that_change_during_a_long_read_are_invalidated_after_its_reply(broadcast, keys, stale) -> None:
+    node = Node()
+    client = node.clients[1]
+    node.table.end(client)
+    node.tracking.broadcast = broadcast
+    node.table.begin(client, node.tracking)
+    node.long_readers.append(client)
+    if keys is None:
+        node.table.on_effects_missed()
+    else:
+        node.table.on_effects([KeyEffect(STRING_EVENT, "set", key, 0, 1 << 20) for key in keys])
+    node.long_readers.clear()
+    client.pushed = b""
+    for _ in range(2):  # The second read is not late.
+        node.read(b"a", b"b")
+        node.finish()
+    assert client.pushed == b"".join([encode(Push([b"invalidate", each]), RESP3) for each in stale])
 
 
 def test_a_full_table_forgets_a_key_only_after_the_reply_with_its_value() -> None:

@@ -128,6 +128,7 @@ class FakeOwner(FakeServer):
         self.refusal: Refusal | None = None
         self.full = False
         self.is_congested = False
+        self.waited_ms = 0.0  # For a long read.
         self.sizes: list[int] = []
         self.deferred = Deferred()  # The reply to RAFT.LEADER.
 
@@ -163,6 +164,9 @@ class FakeOwner(FakeServer):
 
     def congested(self, client: ClientConnection) -> bool:
         return self.is_congested
+
+    def long_read_ms(self, client: ClientConnection) -> float:
+        return self.waited_ms
 
     def relieve(self) -> None:
         self.relieved += 1
@@ -389,6 +393,12 @@ def test_a_client_that_has_closed_its_side_still_gets_its_replies(peer: Peer) ->
     assert peer.transport.closed == ""
     peer.answer(OK)
     assert peer.take().endswith(b"+OK\r\n") and peer.transport.closed == "closed"
+
+
+def test_a_client_that_closes_its_side_after_waiting_for_a_long_read_has_gone(peer: Peer) -> None:
+    peer.send("KEYS *")
+    peer.owner.waited_ms = 1000.0
+    assert peer.connection.eof_received() is False
 
 
 def test_an_idle_client_that_closes_its_side_is_closed_at_once(peer: Peer) -> None:
