@@ -431,14 +431,18 @@ class Executor:
         calls.prefetch(self._keyspace.databases)
         outcomes: list[Outcome] = []
         position, count = 0, len(commands)
+        lookups = self._meter.lookups
+        found = missing = 0
         self.budget.begin_turn()
         context.may_pause = True
         try:
             while position < count and self.budget.turn_allows_read():
+                found, missing = lookups.found, lookups.missing
                 position = self._call_next(calls, position, count, Caller.CLIENT, outcomes)
         except Unfinished as unfinished:
             outcomes.append(ContinueLater(unfinished.command))
         except _NeedsWorker:
+            lookups.found, lookups.missing = found, missing  # The worker counts its keys.
             outcomes.append(TooLong())
         except ExpiryAhead:
             return None

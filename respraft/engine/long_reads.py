@@ -222,7 +222,6 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
         took_s.append(time.perf_counter() - start_s)
         reply_bytes += size_of(replies_of([outcome])[0])
         outcomes.append(outcome)
-    meter.lookups.end()
     reads = [call.args for call in job.calls if not call.revision]
     if is_large(replies_of(outcomes)):
         outcomes = list(map(_encoded, reads, outcomes))

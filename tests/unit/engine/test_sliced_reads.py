@@ -119,7 +119,7 @@ def test_a_read_whose_key_changes_all_the_time_moves_to_a_worker(machine, monkey
     long = [[b"LRANGE", b"list", b"0", b"999"]]
     while not (replies := turn(machine, long)):
         write(machine, [b"RPUSH", b"list", b"new"])
-    assert replies[0].run.finish() == [NUMBERS]
+    assert encode_all(replies[0].run.finish(), RESP3) == encode(NUMBERS, RESP3)
 
 
 def test_a_long_read_between_the_writes_of_an_entry_ends_at_once(machine: KeyspaceMachine) -> None:

@@ -235,3 +235,4 @@ def test_a_long_read_counts_once(one):
     one.end_workers()
     usage = one.node.machine.meter.usage()
     assert [usage[name].calls for name in ("sintercard", "get", "set")] == [2, 1, 2]
+    assert one.node.machine.meter.lookups.hits == 5
