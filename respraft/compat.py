@@ -20,6 +20,9 @@ FEATURE_LEVEL: Final = 3
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
+LONG_COMMANDS_LEVEL: Final = 3
+"""From this level on, a node accepts commands and transactions that only a worker can run."""
+
 
 class Compat:
     """The switches of one feature level. Get one from `at_level`."""
@@ -91,7 +94,7 @@ class Compat:
         """cjson and cmsgpack charge by value and by byte, not by instruction (`lua/sandbox/bulk.lua`)."""
         self.fingerprints: Final = level >= 3
         """The state contains a fingerprint (`replica/fingerprints.py`)."""
-        self.long_commands: Final = level >= 3
+        self.long_commands: Final = level >= LONG_COMMANDS_LEVEL
         """A write that reaches a limit for work is no error: it runs in a worker (`replica/gate.py`)."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""

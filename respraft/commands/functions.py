@@ -37,7 +37,6 @@ from respraft.engine.numbers import parse_int64
 from respraft.engine.scripting import decode_function, function_key
 from respraft.keyspace.system_tables import SystemTable
 from respraft.lua.functions import library_name, not_loadable
-from respraft.lua.interpreter import too_much_work
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.primitives import BadValue, Reader, encode_string
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
@@ -150,7 +149,7 @@ def list_(ctx: CallingContext, args: Args) -> Reply:
             at += 1
             if at == len(args):
                 raise ReplyError("ERR", "library name argument was not given")
-            matches = compile_glob(args[at].lower(), ctx.spend)
+            matches = compile_glob(args[at].lower(), ctx.spend, has_limit=not ctx.budget.may_be_long)
         else:
             raise ReplyError("ERR", f"Unknown argument {quoted(args[at])}")
         at += 1
@@ -249,12 +248,7 @@ def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
             raise ReplyError("ERR", f"Library '{quoted(name)}' already exists")
         _delete(ctx, name)
     spend_on_code(ctx, code)
-    try:
-        library = ctx.executor.scripting.load_library(code)
-    except ReplyError as error:
-        if error != too_much_work():
-            raise
-        raise ReplyError("ERR", "Error registering functions: ERR FUNCTION LOAD timeout") from None
+    library = ctx.executor.scripting.load_library(code)
     functions = [(each.name, each.description, list(each.flags)) for each in library.functions]
     for function, _, flags in functions:
         if function_key(function) in libraries:

@@ -199,7 +199,7 @@ def scan_elements(
     pattern, count, type_name = _parse_scan_options(args[1:])
     if type_name is not None:
         raise syntax_error()
-    matches = compile_glob(pattern, ctx.spend)
+    matches = compile_glob(pattern, ctx.spend, has_limit=not ctx.budget.may_be_long)
     following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
     ctx.spend(len(elements))
     return b"%d" % following, [element for element in elements if matches(name(element))]

@@ -6,6 +6,7 @@ from itertools import chain, islice
 from typing import Final
 
 from respraft.engine.context import Context
+from respraft.engine.costs import REPEATED_BYTES
 from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
 from respraft.engine.numbers import parse_int64, parse_limit
@@ -19,9 +20,6 @@ from respraft.resp.errors import ReplyError, syntax_error, wrong_type
 
 _ELEMENT: Final = b"#"
 """GET # returns the element itself."""
-
-_VALUE_BYTES: Final = 64
-"""Memory of one value in the result and in its encoding, besides its bytes."""
 
 
 @dataclass(slots=True)
@@ -50,7 +48,10 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     """Return the elements of a key in order, or store them as a list."""
     options = _parse(args)
     found = _sorted(ctx, args[1], options)
-    ctx.budget.hold(len(found) * len(options.get) * _VALUE_BYTES)
+    ctx.budget.reserve(len(found) * len(options.get) * REPEATED_BYTES)
+    ctx.budget.hold(len(found) * len(options.get) * REPEATED_BYTES)
+    if options.get.count(_ELEMENT) > 1:
+        ctx.budget.reserve(sum(map(len, found)) * options.get.count(_ELEMENT))
     columns = [_values(ctx, pattern, found) for pattern in options.get or [_ELEMENT]]
     values = list(chain.from_iterable(zip(*columns, strict=True)) if len(columns) > 1 else columns[0])
     if options.target is None:
@@ -175,9 +176,12 @@ def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[byt
         stored = ctx.data.get(key)
         if stored is not None and stored[0] == STRING and not name:  # Neither a TTL nor a reference.
             budget.spend_bytes(2 * len(stored))  # As below.
+            budget.reserve(len(stored))
             ctx.lookups.found += 2
             yield stored[VALUE_AT:]
         elif (record := ctx.find(key)) is None or record.type != (HASH if name else STRING):
             yield None
         else:
-            yield ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)
+            value = ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)
+            budget.reserve(len(value or b""))
+            yield value

@@ -17,7 +17,7 @@ from respraft.commands.strings_compiled import (
     setex_many,
 )
 from respraft.engine.context import Context
-from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS
+from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
 from respraft.engine.definition import (
     ALL,
     DENY_OOM,
@@ -336,6 +336,7 @@ def _lcs_rows(ctx: Context, first: bytes, second: bytes) -> list[int]:
     byte j of `second` is added. One operation on integers computes the whole row.
     """
     common = set(first) & set(second)
+    ctx.budget.reserve((len(first) + len(common)) * (REPEATED_BYTES + len(second) // 8))
     # To find the positions of a byte takes as long as 10 rows.
     ctx.spend((len(first) + 10 * len(common)) * (1 + len(second) // LCS_BITS))
     positions = dict.fromkeys(first, 0)

@@ -4,12 +4,19 @@ Commands run on the event loop, so heartbeats and other clients wait for them. T
 
     scope                             at its limit
     a log entry, or a turn of reads   it ends after the present command. The others run later
-    a client's command                it fails, and all its changes are undone
+    a client's command                it is undone. It runs again in a worker, or else it fails
     a nested command                  it has no limit of its own, and charges the client's command
 
 A nested command is one that a transaction, a script, RAFT.IF or RAFT.ONCE calls. Work is counted in
 *elements*: one element is a key or a member, and takes about 2 us. `costs.py` converts everything else.
 The times in this module are rough guides. `make costly` measures those of transactions and scripts.
+
+A client's command has one of three sets of limits:
+
+    first try    It may be long, and runs on the event loop. The limits are low, and raise NeedsWorker.
+    unlimited    It may be long, and runs in a worker. Only limits for bytes are left: replies, what a command
+                 multiplies, and what it reads to return it.
+    refusing     It may not be long (`Executor._allows_long_commands`). Each limit is an error.
 
 What a write is charged decides its reply, and where its entry ends. So it is the same on every node, and a
 different charge or limit needs a new switch in `compat.py`. Reads run on one node, and never charge a write.
@@ -21,15 +28,33 @@ parts of `Budget`, which alone begins, ends and rewinds them.
 from typing import Final, TypeAlias
 
 from respraft.compat import NEW_CLUSTER
-from respraft.engine.costs import READ_COMMAND_BYTES, READ_ELEMENT_BYTES, UNITS_PER_ELEMENT
+from respraft.engine.costs import (
+    KEPT_BYTES_PER_ELEMENT,
+    READ_COMMAND_BYTES,
+    READ_ELEMENT_BYTES,
+    UNITS_PER_ELEMENT,
+)
 from respraft.keyspace.budget import RowCharges
 from respraft.keyspace.keyspace import Keyspace
 from respraft.lua.interpreter import COMMAND_WORK_MAX, too_much_work
 from respraft.resp.errors import ReplyError, too_big
 from respraft.resp.replies import Reply, size_of
 
+FIRST_TRY_WORK_MAX: Final = 30_000
+"""Elements that a command or a script may touch before it moves to a worker."""
+
+FIRST_TRY_TRANSACTION_WORK_MAX: Final = 60_000
+"""The same for all commands of a transaction."""
+
+FIRST_TRY_RUN_UNITS_MAX: Final = 700_000
+FIRST_TRY_UNITS_MAX: Final = 2_500_000
+"""The same for the instructions of one script, and of all scripts of a transaction."""
+
+FIRST_TRY_BYTES_MAX: Final = 72 << 20
+"""The same for each count of `COMMAND_BYTES_MAX`. The largest argument fits."""
+
 WRITE_WORK_MAX: Final = 100_000
-"""Elements that one write or script may touch: about 0.2 s on the event loop of every node."""
+"""Elements that one write or script may touch if it may not be long: about 0.2 s on every node."""
 
 READ_WORK_MAX: Final = 250_000
 """Elements that one read may touch: about 0.4 s on the event loop of one node."""
@@ -42,12 +67,20 @@ COMMAND_BYTES_MAX: Final = 256 << 20
 """Bytes of values that one command may look at. MGET of a thousand large values is refused. The same limit
 holds for the rows that it keeps in memory, for those that it writes, and for its reply."""
 
+LOAD_UNITS_MAX: Final = 100_000_000
+"""Instructions of FUNCTION LOAD in a worker. Redis ends it after 0.5 s, in which it runs about as many."""
+
 SCRIPT_FREE_WORK: Final = WRITE_WORK_MAX // 2
 """When the commands of a script have touched more elements, each further one also counts against the script's
 limit for instructions. Few scripts do so much of both."""
 
+FIRST_TRY_SCRIPT_FREE_WORK: Final = FIRST_TRY_WORK_MAX // 6
+
 ENTRY_WORK_MAX: Final = WRITE_WORK_MAX
 """An entry ends when its commands have touched so many elements: about 0.2 s on every node."""
+
+SHORT_ENTRY_WORK_MAX: Final = 50_000
+"""The same with `Compat.long_commands`."""
 
 ENTRY_BYTES_MAX: Final = 256 << 20
 """An entry ends when its commands have built so many bytes of records, or looked at so many. A SETRANGE of
@@ -76,8 +109,16 @@ HEAVY_BYTES: Final = 256 << 10
 
 _UNLIMITED: Final = 1 << 60
 
-Charges: TypeAlias = tuple[int, int, int, int, RowCharges]
+_REMEDY: Final = (
+    "To allow long commands, set long-command-timeout above 0 and give the user the ACL rule +@long"
+)
+
+Charges: TypeAlias = tuple[int, int, int, int, int, RowCharges]
 """What `Budget.mark` returns."""
+
+
+class NeedsWorker(Exception):
+    """A first try has reached a limit. It is no ReplyError, so no command and no script can catch it."""
 
 
 class Budget:
@@ -89,13 +130,15 @@ class Budget:
         """Whether this is the keyspace of a worker, where a long command has no limit for work."""
         self.may_be_long = False
         """Whether the client's command may run in a worker. The executor sets it before the command."""
-        self.has_too_much_work = False
-        """Whether the client's command has reached a limit for work."""
+        self.is_first_try = False
+        self.is_unlimited = False
+        self.needs_worker = False
+        """Whether the client's command has raised NeedsWorker."""
         self._keyspace: Final = keyspace
         self._rows: Final = keyspace.budget
 
         # The writes of an entry, the reads between them, and a turn. Each ends when a counter is negative.
-        self._entry_work = ENTRY_WORK_MAX
+        self._entry_work = self._entry_work_max = ENTRY_WORK_MAX
         self._entry_bytes = ENTRY_BYTES_MAX
         self._entry_read_bytes = self._entry_reply_bytes = self._entry_script_work = 0
         self._spare_bytes = 0
@@ -103,7 +146,7 @@ class Budget:
         self._turn_bytes = 0
 
         # A client's command, with the commands nested in it.
-        self.work_max = self._work_left = self._bytes_left = _UNLIMITED
+        self.work_max = self._work_left = self._bytes_max = self._bytes_left = _UNLIMITED
         self.counts_rows = True
         """Whether rows, replies and `spend_more_bytes` are charged. Reads always pay for them."""
         self.is_nested = False
@@ -112,6 +155,9 @@ class Budget:
         self._more_work = 0  # Counts only for the entry or the turn.
         self._reply_bytes = 0  # Of the last command that has ended.
         self._nested_reply_bytes = 0
+        self._has_final_bytes = False  # A worker would have the same `_bytes_max`.
+        self._reserved = 0  # By the innermost command.
+        self._written_max = 0  # For `Keyspace.written_bytes`, between nested commands.
 
         # Its scripts.
         self._units_left = COMMAND_WORK_MAX
@@ -121,7 +167,9 @@ class Budget:
     # A log entry.
 
     def begin_entry(self) -> None:
-        self._entry_work, self._entry_bytes = ENTRY_WORK_MAX, ENTRY_BYTES_MAX
+        most = min(SHORT_ENTRY_WORK_MAX, ENTRY_WORK_MAX) if self.compat.long_commands else ENTRY_WORK_MAX
+        self._entry_work = self._entry_work_max = most
+        self._entry_bytes = ENTRY_BYTES_MAX
         self._keyspace.written_bytes = 0
         self._entry_read_bytes, self._entry_reply_bytes = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX
         self._entry_script_work = ENTRY_READ_WORK_MAX
@@ -147,7 +195,7 @@ class Budget:
 
     def entry_load(self) -> float:
         """Return the share of its limits that the entry has used."""
-        return 1 - min(self._entry_work / ENTRY_WORK_MAX, self._entry_bytes / ENTRY_BYTES_MAX)
+        return 1 - min(self._entry_work / self._entry_work_max, self._entry_bytes / ENTRY_BYTES_MAX)
 
     # A turn of reads.
 
@@ -169,9 +217,11 @@ class Budget:
 
     # A client's command.
 
-    def begin_write(self, *, is_transaction: bool) -> None:
+    def begin_write(self, *, is_transaction: bool, returns_data: bool = False) -> None:
+        """Begin a write. `returns_data`: see `Definition.returns_data`."""
         is_large = is_transaction and self.compat.large_transactions
-        self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, is_write=True)
+        self._is_write = True
+        self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, is_transaction, returns_data)
         if self._rows.pinned_bytes:
             self._keyspace.unpin()
 
@@ -185,7 +235,7 @@ class Budget:
         """
         self._rows.end()
         work = self.work_max - self._work_left + (weight if self.compat.charges_weights else 0)
-        size = COMMAND_BYTES_MAX - self._bytes_left
+        size = self._bytes_max - self._bytes_left
         if self.counts_rows and not has_batch:
             size += self._reply_bytes + self._rows.used
         self._entry_work -= work + self._more_work + self._script_work
@@ -194,9 +244,12 @@ class Budget:
             self._entry_bytes = -1
         return work > HEAVY_WORK or size > HEAVY_BYTES
 
-    def begin_read(self, *, is_script: bool) -> None:
+    def begin_read(
+        self, *, is_script: bool, is_transaction: bool = False, returns_data: bool = False
+    ) -> None:
         """Begin a read. A script has the limit that it has in the log, because it may run in either place."""
-        self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, is_write=False)
+        self._is_write = False
+        self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, is_transaction, returns_data)
         if self._reads_are_spare and self.may_be_long:
             self.work_max = self._work_left = SPARE_READ_BYTES // READ_ELEMENT_BYTES
 
@@ -216,16 +269,35 @@ class Budget:
         self._turn_bytes -= READ_COMMAND_BYTES + size + (self._script_work + rows.passed) * READ_ELEMENT_BYTES
         return size > HEAVY_BYTES
 
-    def _begin(self, work_max: int, *, is_write: bool) -> None:
-        is_unlimited = self.in_worker and self.may_be_long
-        self.has_too_much_work = False
-        self.work_max = self._work_left = _UNLIMITED if is_unlimited else work_max
-        self._bytes_left = COMMAND_BYTES_MAX
-        self._units_left = _UNLIMITED if is_unlimited else COMMAND_WORK_MAX
-        self._more_work = self._script_work = self._reply_bytes = self._nested_reply_bytes = 0
-        self._is_write, self.is_nested = is_write, False
-        self.counts_rows = self.compat.charges_rows or not is_write
-        self._rows.begin(COMMAND_BYTES_MAX if self.counts_rows else 0)
+    def _begin(self, work_max: int, is_transaction: bool, returns_data: bool) -> None:
+        """`work_max` is the limit of a command that may not be long."""
+        self.is_first_try = self.may_be_long and not self.in_worker
+        self.is_unlimited = self.may_be_long and self.in_worker
+        self.needs_worker = self.is_nested = False
+        self._more_work = self._script_work = self._reserved = 0
+        self._reply_bytes = self._nested_reply_bytes = 0
+        self.counts_rows = self.compat.charges_rows or not self._is_write
+        self._has_final_bytes = returns_data
+        bytes_max, self._units_left = COMMAND_BYTES_MAX, COMMAND_WORK_MAX
+        self._written_max = 2 * ENTRY_BYTES_MAX  # The earlier commands of the entry count, too.
+        if self.is_first_try:
+            work_max = min(work_max, FIRST_TRY_TRANSACTION_WORK_MAX if is_transaction else FIRST_TRY_WORK_MAX)
+            if not returns_data:
+                bytes_max = min(bytes_max, FIRST_TRY_BYTES_MAX)
+            self._units_left = FIRST_TRY_UNITS_MAX
+            self._written_max = self._keyspace.written_bytes + FIRST_TRY_BYTES_MAX
+        self.work_max = self._work_left = work_max
+        self._bytes_max = self._bytes_left = bytes_max
+        self._rows.begin(bytes_max if self.counts_rows and not self.is_unlimited else 0)
+        if self.is_unlimited:
+            self.work_max = self._work_left = self._units_left = _UNLIMITED
+            self._written_max = self._keyspace.written_bytes + COMMAND_BYTES_MAX
+            self._limit_bytes(returns_data)
+
+    def _limit_bytes(self, returns_data: bool) -> None:
+        """Set the limits for bytes of one command in a worker, which may be a nested one."""
+        self._bytes_max = self._bytes_left = COMMAND_BYTES_MAX if returns_data else _UNLIMITED
+        self._rows.held_max = COMMAND_BYTES_MAX if returns_data else 0
 
     @property
     def work_used(self) -> int:
@@ -235,7 +307,7 @@ class Budget:
     @property
     def bytes_used(self) -> int:
         """Bytes of values that the client's command has looked at."""
-        return COMMAND_BYTES_MAX - self._bytes_left
+        return self._bytes_max - self._bytes_left
 
     @property
     def is_out_of_bytes(self) -> bool:
@@ -246,15 +318,28 @@ class Budget:
         """Whether the client's command has reached a limit."""
         return self._work_left < 0 or self._bytes_left < 0 or self.needs_worker
 
-    @property
-    def needs_worker(self) -> bool:
-        """Whether the client's command has failed only because it runs on the event loop."""
-        return self.may_be_long and not self.in_worker and (self._work_left < 0 or self.has_too_much_work)
+    def give_up(self) -> NeedsWorker:
+        """End a first try. Return the exception for that."""
+        self.needs_worker = True
+        return NeedsWorker()
+
+    def too_much(self, error: ReplyError) -> Exception:
+        """Return what to raise at a limit that a worker does not have. `error` is the refusal."""
+        if self.is_first_try:
+            return self.give_up()
+        if not self.compat.long_commands or self.is_unlimited:
+            return error
+        return ReplyError(error.code, f"{error.text}. {_REMEDY}")
 
     def exhaust(self, limit: int) -> ReplyError:
         """Use up the bytes of the client's command, which has passed this limit. Return its error."""
         self._bytes_left = -1
         return too_big(limit)
+
+    def over_rows(self, limit: int) -> Exception:
+        """Return what takes the place of OverBudget."""
+        is_final = self._has_final_bytes and self._rows.held > self._bytes_max
+        return self.give_up() if self.is_first_try and not is_final else self.exhaust(limit)
 
     def charge_reply(self, reply: Reply) -> None:
         """Measure the reply of a command before it is encoded; raise ReplyError if it is too large."""
@@ -269,17 +354,17 @@ class Budget:
     # What command functions charge. They do so before the work, and never for what a cache has or lacks.
 
     def spend(self, elements: int) -> None:
-        """Charge work; raise ReplyError past the limit."""
+        """Charge work; raise NeedsWorker or ReplyError past the limit."""
         self._work_left -= elements
         if self._work_left < 0:
             text = f"command needs too much work, more than {self.work_max} keys or elements"
-            raise ReplyError("ERR", text)
+            raise self.too_much(ReplyError("ERR", text))
 
     def spend_more(self, elements: int) -> None:
-        """Charge a weight of `costs.py`. It can make a nested command fail, but never a single one."""
+        """Charge a weight of `costs.py`. It never makes a single command fail."""
         if not self.compat.charges_weights:
             return
-        if self.is_nested:
+        if self.is_nested or self.is_first_try:
             self.spend(elements)
         else:
             self._more_work += elements
@@ -289,10 +374,24 @@ class Budget:
         self._work_left -= elements
 
     def spend_bytes(self, size: int) -> None:
-        """Charge bytes of values that the command looks at or builds; raise ReplyError past the limit."""
+        """Charge bytes of values that the command looks at or builds; raise as `spend` does."""
         self._bytes_left -= size
         if self._bytes_left < 0:
-            raise too_big(COMMAND_BYTES_MAX)
+            raise (
+                self.give_up()
+                if self.is_first_try and not self._has_final_bytes
+                else too_big(self._bytes_max)
+            )
+
+    def reserve(self, size: int) -> None:
+        """Charge memory that a command fills by multiplying data. This limit holds in a worker, too.
+
+        Call it before `spend`, so that the command is refused at once. A command that may not be long has
+        lower limits anyway.
+        """
+        self._reserved += size
+        if self._reserved > COMMAND_BYTES_MAX and self.may_be_long:
+            raise self.exhaust(COMMAND_BYTES_MAX)
 
     def spend_more_bytes(self, size: int) -> None:
         """Do what `spend_bytes` does if `counts_rows`."""
@@ -318,15 +417,29 @@ class Budget:
 
     # Nested commands.
 
-    def begin_nested(self, weight: int) -> None:
-        """Begin a nested command with its `Definition.work_of`; raise ReplyError past a limit."""
-        # Twice the limit, because the earlier commands of the entry count, too.
-        if self._is_write and self._keyspace.written_bytes > 2 * ENTRY_BYTES_MAX:
-            raise self.exhaust(ENTRY_BYTES_MAX)
+    def begin_nested(self, weight: int, *, returns_data: bool = False) -> None:
+        """Begin a nested command with its `Definition.work_of`; raise as `spend` does."""
+        if self.is_unlimited:
+            self._begin_unlimited(returns_data)
+        elif self._is_write and self._keyspace.written_bytes > self._written_max:
+            raise self.give_up() if self.is_first_try else self.exhaust(ENTRY_BYTES_MAX)
         self.is_nested = True
-        self._rows.held = 0  # The earlier nested commands have freed theirs.
+        self._rows.held = self._reserved = 0  # The earlier nested commands have freed theirs.
         if weight and self.compat.charges_weights:
             self.spend(weight)
+
+    def _begin_unlimited(self, returns_data: bool) -> None:
+        """Begin a nested command in a worker. Refuse it if few calls have filled much memory."""
+        if self._bytes_left >= 0:
+            self._limit_bytes(returns_data)
+        self._work_left -= 1
+        written = self._keyspace.written_bytes + self._rows.stored
+        if written > self._written_max:  # Much of it may be overwritten or deleted by now.
+            most = COMMAND_BYTES_MAX + KEPT_BYTES_PER_ELEMENT * self.work_used
+            room = most - self._keyspace.weigh_changes()
+            if room < 0:
+                raise self.exhaust(most)
+            self._written_max = written + max(room, COMMAND_BYTES_MAX // 4)
 
     def keep_reply(self) -> None:
         """Add the last reply to those that a transaction keeps; raise ReplyError if they are too large."""
@@ -336,6 +449,8 @@ class Budget:
 
     def fits_entry(self, size: int) -> bool:
         """Tell whether a transaction of this encoded size reaches no limit by writing its own arguments."""
+        if self.is_first_try and 2 * size > FIRST_TRY_BYTES_MAX:  # Records have headers.
+            return False
         coming = size if self.compat.charges_rows else 0
         return self._keyspace.written_bytes + coming <= ENTRY_BYTES_MAX
 
@@ -345,14 +460,21 @@ class Budget:
         """Begin a script, and return the units that the scripts of the client's command have left.
 
         Raises:
-            ReplyError: They have none. The client's command fails.
+            NeedsWorker, ReplyError: They have none. The client's command fails.
         """
         if self._units_left < 0:
             self._work_left = -1
-            raise too_much_work()
-        shares = self.compat.scripts_share_work and not self.in_worker
-        self._paid_until = self._work_left - SCRIPT_FREE_WORK if shares else -_UNLIMITED
+            raise self.too_much(too_much_work())
+        shares = self.compat.scripts_share_work and not self.is_unlimited
+        free = FIRST_TRY_SCRIPT_FREE_WORK if self.is_first_try else SCRIPT_FREE_WORK
+        self._paid_until = self._work_left - free if shares else -_UNLIMITED
         return self._units_left
+
+    def units_of_run(self, *, is_load: bool) -> int:
+        """Return the units that one script may spend, or one FUNCTION LOAD. Lua may have a lower limit."""
+        if self.is_first_try:
+            return FIRST_TRY_RUN_UNITS_MAX
+        return LOAD_UNITS_MAX if is_load else _UNLIMITED
 
     def take_script_debt(self) -> int:
         """Return the units that the script must pay for the work of its commands since the last call."""
@@ -370,9 +492,17 @@ class Budget:
     def mark(self) -> Charges:
         """Return the charges of the client's command so far."""
         written = self._keyspace.written_bytes
-        return self._work_left, self._bytes_left, self._paid_until, written, self._rows.mark()
+        return (
+            self._work_left,
+            self.bytes_used,
+            self._paid_until,
+            written,
+            self._written_max,
+            self._rows.mark(),
+        )
 
     def rewind(self, mark: Charges) -> None:
         """Take back the charges since a mark, because a script runs again on this node."""
-        self._work_left, self._bytes_left, self._paid_until, self._keyspace.written_bytes, rows = mark
+        self._work_left, used, self._paid_until, self._keyspace.written_bytes, self._written_max, rows = mark
+        self._bytes_left = self._bytes_max - used
         self._rows.rewind(rows)

@@ -11,6 +11,7 @@ from respraft.engine.costs import (
     PACKED_PER_ELEMENT,
     POPPED_ELEMENTS,
     RANK_ELEMENTS,
+    REPEATED_BYTES,
 )
 from respraft.keyspace.collection import Value
 from respraft.keyspace.streams import Stream
@@ -43,6 +44,8 @@ def spend_on_pops(ctx: Context, changed: Value, count: int) -> None:
 def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
     """Charge the work for drawing `count` of `size` elements."""
     has_rows = bool(found.collection)
+    if count < 0 < size:
+        ctx.budget.reserve(-count * REPEATED_BYTES)
     ctx.spend(work_of_draws(count, size, has_rows=has_rows))
     if has_rows:
         ctx.budget.spend_more(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size))

@@ -34,6 +34,25 @@ PATTERN_BYTES_PER_ELEMENT: Final = 2
 STEPS_PER_ELEMENT: Final = 2048
 """Steps of a glob search that take as long as one element."""
 
+KEPT_BYTES_PER_ELEMENT: Final = 16 << 10
+"""In a worker, each element and each call of a transaction or script lets it write so many bytes more."""
+
+REPEATED_BYTES: Final = 64
+"""Memory for each element of a result in which elements may repeat, besides their texts."""
+
+RETURNING_DATA: Final = frozenset(
+    b"""
+    GET GETRANGE SUBSTR GETSET GETDEL GETEX MGET LCS BITOP
+    HMGET HGETALL HKEYS HVALS HRANDFIELD HGETEX HGETDEL
+    LRANGE LPOP RPOP LMPOP BLMPOP SMEMBERS SPOP SRANDMEMBER
+    ZRANGE ZREVRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX ZREVRANGEBYLEX
+    ZPOPMIN ZPOPMAX ZMPOP BZMPOP ZRANDMEMBER
+    XRANGE XREVRANGE XREAD XREADGROUP XPENDING XCLAIM XAUTOCLAIM XINFO|STREAM XINFO|GROUPS XINFO|CONSUMERS
+    DUMP RESTORE RESTORE-ASKING FUNCTION|RESTORE
+    """.split()
+)
+"""Commands that read data to return it, or that expand it (`Definition.returns_data`)."""
+
 # Weights of operations.
 
 FLOAT_ELEMENTS: Final = 20

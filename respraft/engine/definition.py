@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from respraft.engine.blocking import Waits
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.context import Context
+from respraft.engine.costs import RETURNING_DATA
 from respraft.resp.errors import ReplyError, too_many_arguments, wrong_arity
 from respraft.resp.replies import Reply
 
@@ -157,7 +158,8 @@ ELEMENTS_MAX: Final = {
     Kind.ANYWHERE: 1000,
 }
 """How many keys, pairs or options one command may name. The work for each of them is bounded, so this limit
-bounds the work of the command before it runs. A write with more is refused before it enters the log."""
+bounds the work of the command before it runs. A read or write with more is a long command.
+Below feature level 3 it is refused before it enters the log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -197,8 +199,15 @@ class Definition:
     """By their first argument, upper-case."""
     args_min: int = field(init=False)
     args_max: int = field(init=False)
+    may_exceed: bool = field(init=False)
+    """With more than `args_max` arguments it is a long command, and not a malformed one."""
+    returns_data: bool = field(init=False)
+    """The limit for the bytes that it reads holds in a worker, too. Its reply would be refused anyway."""
 
     def __post_init__(self) -> None:
+        has_data = self.flags & (WRITE | READONLY | CALLS) != 0 and self.kind is not Kind.LOCAL
+        object.__setattr__(self, "may_exceed", self.arity < 0 and has_data)
+        object.__setattr__(self, "returns_data", self.name in RETURNING_DATA)
         object.__setattr__(self, "args_min", abs(self.arity))
         step = max(1, self.keys.step)
         most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step

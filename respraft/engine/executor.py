@@ -9,7 +9,8 @@ defect, and becomes an error reply too, because every node raises it. An excepti
 alone (disk, memory, stack) is not caught, so the node stops before it commits the entry.
 
 If a nested command fails, only its own changes are undone. If it reaches a limit (`budget.py`), the client's
-whole command is undone. An entry stops at its budget, and the proposer resubmits the remaining commands.
+whole command is undone. It then fails, or leaves no trace and runs again in a worker. An entry stops at its
+budget, and the proposer resubmits the remaining commands.
 
 The keyspace can change only while the writes of an entry run, and while expired keys are removed. At any
 other time a change raises ReadOnly before it happens.
@@ -24,8 +25,10 @@ from respraft.compat import Compat
 from respraft.engine.acl import User
 from respraft.engine.acl_users import refuse
 from respraft.engine.batch import Calls, by_columns
+from respraft.engine.budget import NeedsWorker
 from respraft.engine.command_stats import Meter
-from respraft.engine.context import Context, ExpiryAhead
+from respraft.engine.context import CannotUndo, Context, ExpiryAhead
+from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import (
     CALLS,
     INTERNAL,
@@ -39,8 +42,15 @@ from respraft.engine.definition import (
 from respraft.engine.disk_full import full_node
 from respraft.engine.effects import KEY_READS, PLACE_BITS
 from respraft.engine.entry_reads import EntryReads
+from respraft.engine.multi import (
+    ARGUMENTS_MAX,
+    COMMANDS_MAX,
+    decode_transaction,
+    first_arguments,
+    is_larger,
+    work_of,
+)
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction, work_of
 from respraft.engine.outcomes import KeysRead, NeedsLog, Outcome
 from respraft.engine.resolver import Resolver, refusing
 from respraft.engine.revisions import has_revision
@@ -48,6 +58,7 @@ from respraft.engine.scripting import NeedsLogEntry, Scripting
 from respraft.engine.sliced_reads import Unfinished
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.rows import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
 from respraft.resp.errors import ReplyError, not_allowed_inside
@@ -57,17 +68,27 @@ from respraft.storage.interface import StorageFailed
 DEPTH_MAX: Final = 8
 """So many commands may call one another: RAFT.ONCE calls RAFT.IF, which calls a script."""
 
-_NO_REPLIES: Final = (StorageFailed, OSError, MemoryError, RecursionError, ExpiryAhead, Unfinished)
+JOURNAL_MAX: Final = 10_000
+"""A worker forgets a longer journal between two nested commands (`Executor.forgets_journal`)."""
+
+_FEW_ARGUMENTS: Final = 10_000
+"""Less than each limit for the arguments of a read or write."""
+
+_NO_REPLIES: Final = (
+    StorageFailed,
+    OSError,
+    MemoryError,
+    RecursionError,
+    ExpiryAhead,
+    Unfinished,
+    CannotUndo,
+)
 """Exceptions that must not become replies: failures of this node, and reads that cannot end now."""
 
 READS_TOO_LONG: Final = ReplyError(
     "BUSY",
     "the reads in this pipeline are too long together. Send this read again, in a pipeline without writes",
 )
-
-
-class _NeedsWorker(Exception):
-    """A client's command has reached a limit for work, and is undone. It must run again in a worker."""
 
 
 class Caller(Enum):
@@ -109,6 +130,9 @@ class Executor:
         self._keyspace: Final = keyspace
         self._meter: Final = meter
         self._depth = 0  # Wrappers that have called a command, and wait for it.
+        self._number_before = 0  # `Keyspace.number` before the client's command.
+        self.forgets_journal = False
+        """Saves the memory of a worker. A write that must be undone after all may then raise CannotUndo."""
         self._transaction: Final = Definition(
             name=TRANSACTION,
             arity=2,
@@ -135,6 +159,8 @@ class Executor:
 
         Raises:
             ReplyError: A nested command has reached a limit, so the client's command must fail.
+            NeedsWorker: A first try has reached a limit. The client's command is undone.
+            CannotUndo: See `forgets_journal`.
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         refusal = self._check_access(definition, args, caller)
@@ -145,8 +171,7 @@ class Executor:
         function = definition.function
         assert function is not None, "`Resolver` returns only commands with a function"
         keyspace = self._keyspace
-        mark = len(keyspace.journal)
-        keyspace.marks.append(mark)
+        keyspace.marks.append(len(keyspace.journal))
         try:
             self._begin(definition, args, caller)
             reply: Reply = function(self.context, args)
@@ -159,15 +184,7 @@ class Executor:
             self._meter.retract()
             raise
         except Exception as error:
-            self.context.undo(mark)
-            if caller is Caller.CLIENT and self.budget.needs_worker:
-                if self.context.is_write:
-                    self.budget.end_write(0, has_batch=False)
-                else:
-                    self.budget.end_read()
-                self._meter.retract()
-                raise _NeedsWorker from None
-            reply = self._reply_to_failure(definition, error, caller)
+            reply = self._fail(definition, error, caller)
         finally:
             keyspace.marks.pop()
         self._end(definition, args, caller, reply)
@@ -191,16 +208,37 @@ class Executor:
         if caller is Caller.CLIENT:
             self._meter.activity.command(definition.name)
             self.scripting.begin_command()
+            self._number_before = self._keyspace.number
+            is_transaction = definition is self._transaction
+            if is_transaction and len(args) > 1 and self.context.compat.long_commands:
+                # Only its commands name its user.
+                self.resolver.user = self.resolver.sender_of(first_arguments(args))
             budget.may_be_long = self._allows_long_commands()
             if self.context.is_write:
-                budget.begin_write(is_transaction=definition is self._transaction)
+                budget.begin_write(is_transaction=is_transaction, returns_data=definition.returns_data)
             else:
-                budget.begin_read(is_script=definition.flags & CALLS != 0)
+                is_script = definition.flags & CALLS != 0
+                budget.begin_read(
+                    is_script=is_script, is_transaction=is_transaction, returns_data=definition.returns_data
+                )
         elif not definition.flags & UNMETERED:
             self._meter.activity.call(definition.name)
-            budget.begin_nested(definition.work_of(args))
+            if self.forgets_journal and len(self._keyspace.journal) > JOURNAL_MAX:
+                self._keyspace.forget_journal()
+            budget.begin_nested(definition.work_of(args), returns_data=definition.returns_data)
             if caller is Caller.SCRIPT:  # Its arguments are copies that no client has sent.
                 budget.spend_more_bytes(sum([len(arg) for arg in args]))
+        if len(args) > _FEW_ARGUMENTS:
+            self._check_arguments(definition, args)
+
+    def _check_arguments(self, definition: Definition, args: Args) -> None:
+        """Send a command with very many arguments to a worker before it looks at them, or refuse it."""
+        if not definition.may_exceed or self.budget.is_unlimited:
+            return
+        if len(args) > definition.args_max or (
+            self.budget.is_first_try and len(args) > 2 * self.budget.work_max
+        ):
+            raise self.budget.too_much(definition.refuse_length(len(args)))
 
     def _allows_long_commands(self) -> bool:
         user = self.resolver.user
@@ -229,10 +267,34 @@ class Executor:
         elif caller is Caller.SCRIPT and not definition.flags & UNMETERED:
             meter.count_script_call(definition, reply)
 
+    def _fail(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
+        """Undo a command that has raised an exception. Return its reply, or raise if its caller must fail."""
+        budget, keyspace = self.budget, self._keyspace
+        if isinstance(error, OverBudget):
+            error = budget.over_rows(error.args[0])
+        if keyspace.marks[-1] == FORGOTTEN:
+            if caller is not Caller.CLIENT and (self._depth or not budget.is_exhausted):
+                raise CannotUndo(None)  # A caller may go on.
+            raise CannotUndo(self._reply_to_failure(definition, error, caller))
+        self.context.undo(keyspace.marks[-1])
+        if caller is Caller.CLIENT and budget.may_be_long:
+            keyspace.number = self._number_before
+            if budget.needs_worker:
+                self._retract()
+                raise NeedsWorker from None
+        return self._reply_to_failure(definition, error, caller)
+
+    def _retract(self) -> None:
+        """End a client's command that will run again. Its entry or turn pays for the time."""
+        if self.context.is_write:
+            self.budget.end_write(0, has_batch=False)
+        else:
+            self.budget.end_read()
+        self.scripting.retract()
+        self._meter.retract()
+
     def _reply_to_failure(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
         """Return the reply for an exception, the same on every node. Raise it if the caller must fail."""
-        if isinstance(error, OverBudget):
-            error = self.budget.exhaust(error.args[0])
         if caller is not Caller.CLIENT and self.budget.is_exhausted:
             raise error
         if isinstance(error, ReplyError):
@@ -358,7 +420,7 @@ class Executor:
             while position < end and self.budget.entry_allows_write():
                 context.revision = revision + position
                 position = self._call_next(calls, position, end, Caller.CLIENT, outcomes)
-        except _NeedsWorker:
+        except NeedsWorker:
             outcomes.append(TooLong())
         finally:
             context.allow_writes(allowed=False)
@@ -369,7 +431,7 @@ class Executor:
         self._meter.lookups.begin()
         try:
             self._call_next(calls, place, place + 1, Caller.CLIENT, outcomes)
-        except _NeedsWorker:
+        except NeedsWorker:
             return False
         self._meter.lookups.end()
         return True
@@ -441,7 +503,7 @@ class Executor:
                 position = self._call_next(calls, position, count, Caller.CLIENT, outcomes)
         except Unfinished as unfinished:
             outcomes.append(ContinueLater(unfinished.command))
-        except _NeedsWorker:
+        except NeedsWorker:
             lookups.found, lookups.missing = found, missing  # The worker counts its keys.
             outcomes.append(TooLong())
         except ExpiryAhead:
@@ -455,10 +517,9 @@ class Executor:
 
     def _run_transaction(self, context: Context, args: Args) -> Reply:
         """Return the replies of the commands between MULTI and EXEC, or nil if a watched key has changed."""
+        if context.compat.long_commands and not self.budget.is_unlimited:
+            self._check_size(args)
         commands, databases, watched = decode_transaction(args)
-        if self.budget.may_be_long and commands:  # Only its commands name the user of a transaction.
-            self.resolver.user = self.resolver.sender_of(commands[0])
-            self.budget.may_be_long = self._allows_long_commands()
         for database, key, revision in watched:
             context.use(database)
             if not has_revision(context, key, revision):
@@ -476,6 +537,16 @@ class Executor:
         while position < count:
             position = self._call_next(calls, position, count, Caller.TRANSACTION, replies)
         return replies
+
+    def _check_size(self, args: Args) -> None:
+        """Send a large transaction to a worker before it is decoded, or refuse it."""
+        budget = self.budget
+        if budget.is_first_try:
+            if is_larger(args, budget.work_max, budget.work_max * ARGUMENTS_PER_ELEMENT):
+                raise budget.give_up()
+        elif is_larger(args, COMMANDS_MAX, ARGUMENTS_MAX + 2 * COMMANDS_MAX):  # Each one may begin with AS.
+            text = f"the transaction is too large: at most {COMMANDS_MAX} commands and {ARGUMENTS_MAX} words"
+            raise budget.too_much(ReplyError("ERR", text))
 
     def _call_for_script(self, definition: Definition, args: Args) -> Reply:
         return _without_count(definition, self.call(definition, args, Caller.SCRIPT))

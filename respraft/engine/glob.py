@@ -38,12 +38,15 @@ _ESCAPE: Final = ord("\\")
 _NEVER: Final = b"(?!)"
 
 
-def compile_glob(pattern: bytes, spend: Callable[[int], None] | None = None) -> Callable[[bytes], bool]:
+def compile_glob(
+    pattern: bytes, spend: Callable[[int], None] | None = None, *, has_limit: bool = True
+) -> Callable[[bytes], bool]:
     """Return a function that tells whether a key matches. Use it for one command only, as it counts steps.
 
     Args:
         pattern: The pattern.
         spend: `Context.spend`. Scripts can run many commands with a pattern. None: only this command counts.
+        has_limit: False for a command that may be long. Its steps are only charged.
 
     Raises:
         ReplyError: The pattern is too long. The function itself raises ReplyError after STEPS_MAX.
@@ -61,7 +64,7 @@ def compile_glob(pattern: bytes, spend: Callable[[int], None] | None = None) -> 
         steps_left -= steps
         if steps > STEPS_PER_ELEMENT and spend is not None:
             spend(steps // STEPS_PER_ELEMENT)
-        if steps_left < 0:
+        if steps_left < 0 and has_limit:
             raise ReplyError("ERR", "pattern takes too many steps on the keys of this database")
         return matcher.matches(key)
 

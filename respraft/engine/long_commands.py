@@ -152,6 +152,7 @@ class WorkerMeter:
     def attach(self, executor: Executor, meter: Meter) -> None:
         """Prepare the worker's executor, which has this new meter."""
         meter.large.elements_max, meter.large.bytes_max = self._large_max
+        self._shown, self._shown_bytes = [], 0
         executor.scripting.show = self._show if self._shows else None
 
     def counted(self, meter: Meter, command: Args) -> Counted:

@@ -1,5 +1,6 @@
 """Runs a long write in a worker, and takes over its result. `replica/gate.py` decides whether it counts."""
 
+import gc
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -9,6 +10,7 @@ from typing import Final, cast
 from respraft.compat import at_level
 from respraft.engine.acl_users import original
 from respraft.engine.command_stats import Meter
+from respraft.engine.context import CannotUndo
 from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
 from respraft.engine.executor import Executor
@@ -100,15 +102,22 @@ def _run(
     store: StateStore,
 ) -> _Result:
     """Runs in the worker."""
-    keyspace = Keyspace(store, changed_bytes_max=_NO_LIMIT)
-    meter = Meter()
-    executor = Executor(keyspace, lookup, random.Random(0), meter)
-    executor.use_compat(at_level(level))
-    executor.budget.in_worker = True
-    executor.context.want_effects(_ALL_KINDS)
-    counting.attach(executor, meter)
-    keyspace.begin()
-    outcomes = executor.apply(write.index, write.time_ms, [write.command], [write.database], ())
+    begin = partial(_begin, lookup, level, counting, store)
+    entry = write.index, write.time_ms, [write.command], [write.database], ()
+    executor, meter = begin()
+    executor.forgets_journal = True
+    outcomes: list[Outcome] = []
+    refusal = None
+    try:
+        outcomes = executor.apply(*entry)
+    except CannotUndo as failure:
+        refusal = failure.reply
+    if not outcomes:  # The store has none of the changes, so a new keyspace undoes them all.
+        executor, meter = begin()
+        gc.collect()
+        outcomes = executor.apply(*entry) if refusal is None else [refusal]
+        meter.count_failure(executor.resolver.definition(original(write.command)), refusal)
+    keyspace = executor.context.keyspace
     [reply] = replies_of(outcomes)
     effects = pack(executor.context.effects.take())
     written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
@@ -123,6 +132,21 @@ def _run(
         effects,
         counting.counted(meter, write.command),
     )
+
+
+def _begin(
+    lookup: Callable[[bytes], Definition | None], level: int, counting: WorkerMeter, store: StateStore
+) -> tuple[Executor, Meter]:
+    """Open the keyspace of a worker."""
+    keyspace = Keyspace(store, changed_bytes_max=_NO_LIMIT)
+    meter = Meter()
+    executor = Executor(keyspace, lookup, random.Random(0), meter)
+    executor.use_compat(at_level(level))
+    executor.budget.in_worker = True
+    executor.context.want_effects(_ALL_KINDS)
+    counting.attach(executor, meter)
+    keyspace.begin()
+    return executor, meter
 
 
 def _published(command: Args, reply: Reply) -> dict[tuple[int, bytes], list[int]]:

@@ -16,7 +16,8 @@ NAME: Final = b"EXEC"
 """The name of a transaction in a batch. What a client sends under this name never gets into a batch."""
 
 COMMANDS_MAX: Final = 100_000
-"""Commands of one transaction: they take 0.2 s on every node."""
+ARGUMENTS_MAX: Final = 1_000_000
+"""Commands of a transaction that may not be long, and their arguments. Each takes 0.2 s on every node."""
 
 
 class Watched(NamedTuple):
@@ -40,6 +41,10 @@ class Transaction(NamedTuple):
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Transaction).decode
+_split: Final = msgspec.msgpack.Decoder(tuple[list[msgspec.Raw], msgspec.Raw, msgspec.Raw]).decode
+
+_LENGTH_BYTES: Final = {b"\xdc": 2, b"\xdd": 4, b"\xc4": 1, b"\xc5": 2, b"\xc6": 4}
+"""By the first byte of an array or of binary data in MessagePack. A short array has its length there."""
 
 
 def encode_transaction(
@@ -61,3 +66,36 @@ def decode_transaction(args: Args) -> Transaction:
         msgspec.DecodeError: Another node has sent something else.
     """
     return _decode(args[1])
+
+
+# A million commands take a second to decode. These functions look at an encoded transaction.
+
+
+def first_arguments(args: Args) -> Args:
+    """Return the beginning of the first command: its name, or AS, its user and its name."""
+    encoded = args[1]
+    commands, at = _header(encoded, 1)
+    count, at = _header(encoded, at)
+    found: Args = []
+    for _ in range(min(count, 3) if commands else 0):
+        length, at = _header(encoded, at)
+        found.append(encoded[at : at + length])
+        at += length
+    return found
+
+
+def is_larger(args: Args, commands_max: int, arguments_max: int) -> bool:
+    """Tell whether a transaction has more commands, or more arguments in all."""
+    if _header(args[1], 1)[0] > commands_max:
+        return True
+    if len(args[1]) <= 2 * arguments_max:  # An argument takes at least two bytes.
+        return False
+    return sum([_header(bytes(memoryview(each)[:5]), 0)[0] for each in _split(args[1])[0]]) > arguments_max
+
+
+def _header(encoded: bytes, at: int) -> tuple[int, int]:
+    """Return the length of an array or of binary data, and where its contents begin. It never raises."""
+    size = _LENGTH_BYTES.get(encoded[at : at + 1], 0)
+    if not size:
+        return int.from_bytes(encoded[at : at + 1], "big") & 15, at + 1
+    return int.from_bytes(encoded[at + 1 : at + 1 + size], "big"), at + 1 + size

@@ -72,7 +72,7 @@ class Resolver:
 
     def sender_of(self, args: Args) -> User | None:
         """Return the user of a command in a transaction. None: it has no rules to check."""
-        return self.users[args[1]] if args[0] == AS and len(args) > 2 else self.users.limited_default
+        return self.users[args[1]] if len(args) > 2 and args[0] == AS else self.users.limited_default
 
     def definition(self, args: Args) -> Definition:
         """Return the definition of a command or subcommand. It has no name if the command cannot run."""
@@ -89,7 +89,10 @@ class Resolver:
         if definition.level > 1 and not self.users.compat.has_commands_of(definition.level_for(args)):
             return _MALFORMED if definition.earlier_arity else _UNKNOWN
         # The node that wrote the entry has checked this. If it made a mistake, the others must not stop.
-        if not definition.args_min <= len(args) <= definition.args_max:
+        if len(args) < definition.args_min or (
+            len(args) > definition.args_max
+            and not (definition.may_exceed and self.users.compat.long_commands)
+        ):
             return _MALFORMED
         return NO_ROOM if self.is_disk_full and adds_data(definition) else definition
 

@@ -17,7 +17,7 @@ from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.engine.arguments import parse_database
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
-from respraft.engine.context import Context
+from respraft.engine.context import CannotUndo, Context
 from respraft.engine.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
 from respraft.engine.definition import NO_AUTH, NO_SCRIPT, READONLY, UNMETERED, Args, Definition, Kind
 from respraft.engine.disk_full import NO_ROOM
@@ -25,11 +25,12 @@ from respraft.engine.documentation import published
 from respraft.engine.numbers import parse_int64
 from respraft.engine.resolver import Resolver
 from respraft.keyspace.record import STREAM
+from respraft.keyspace.rows import FORGOTTEN
 from respraft.lua import functions
 from respraft.lua.interpreter import (
     DEFAULT_LIMITS,
+    WORKER_LIMITS,
     Interpreter,
-    Limits,
     NeedsSeed,
     too_much_memory,
     too_much_work,
@@ -52,7 +53,8 @@ TEXT_BYTES_MAX: Final = 1000
 _DIFFER_IN_READS: Final = frozenset({b"HRANDFIELD", b"RANDOMKEY", b"SRANDMEMBER", b"TIME", b"ZRANDMEMBER"})
 """Commands that draw from the node's random numbers, or read its clock, if they run without a log entry."""
 
-_WORKER_LIMITS: Final = Limits(1 << 50, 2 << 30, 2 << 30)
+WORKER_LOG_LINES_MAX: Final = 1000
+"""Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
 _SEED_BITS: Final = 48
 _WORD: Final = (1 << 64) - 1
@@ -97,6 +99,14 @@ class NeedsLogEntry(Exception):
     """
 
 
+class _Exhausted(Exception):
+    """Takes the error of a limit past Lua, so that the script cannot catch it."""
+
+    def __init__(self, error: ReplyError) -> None:
+        super().__init__()
+        self.error: Final = error
+
+
 class ScriptUsage(NamedTuple):
     """What INFO says of scripts."""
 
@@ -138,6 +148,7 @@ class Scripting:
         self._call: Final = call
         self._meter: Final = meter
         self._interpreter: Interpreter | None = None
+        self._unlimited: Interpreter | None = None
         self._unloadable: dict[bytes, int] = {}
         """Libraries that the log has reported, with their revision at that time."""
         self._reads: dict[bytes, int] = {}
@@ -145,7 +156,7 @@ class Scripting:
         # Of the client's command.
         self.has_read = False
         """One of its scripts has read keys."""
-        self._scripts_begun = 0
+        self._scripts_begun = self._logged_lines = self._checksum_before = 0
         # Of the present script.
         self._start = _Start(ctx, 0)
         self._read_only = False
@@ -154,8 +165,12 @@ class Scripting:
 
     @property
     def interpreter(self) -> Interpreter:
+        if self._ctx.budget.is_unlimited:
+            if self._unlimited is None:
+                self._unlimited = Interpreter(WORKER_LIMITS)
+            return self._unlimited
         if self._interpreter is None:
-            self._interpreter = Interpreter(_WORKER_LIMITS if self._ctx.budget.in_worker else self.limits)
+            self._interpreter = Interpreter(self.limits)
         return self._interpreter
 
     def take_over(self, other: "Scripting") -> None:
@@ -223,7 +238,12 @@ class Scripting:
     def begin_command(self) -> None:
         """Begin a client's command."""
         self.has_read = False
-        self._scripts_begun = 0
+        self._scripts_begun = self._logged_lines = 0
+        self._checksum_before = self.writes_checksum
+
+    def retract(self) -> None:
+        """End a client's command that will run again."""
+        self.writes_checksum = self._checksum_before
 
     def run(self, args: Args, text: bytes, *, must_read: bool = False) -> Reply:
         """Run the script of EVAL or EVALSHA. `must_read`: the client has said that it only reads."""
@@ -235,9 +255,8 @@ class Scripting:
         self._begin(read_only=must_read or script.read_only)
         try:
             return interpreter.run(script, args[3:], keys, self, self._seed())
-        except ReplyError as error:
-            self._note_limit(error)
-            raise
+        except (ReplyError, _Exhausted) as error:
+            raise self._failure(error) from None
         except (NeedsLogEntry, NeedsSeed):
             raise self.needs_log(args) from None
         finally:
@@ -251,9 +270,8 @@ class Scripting:
         try:
             seed = self._seed()
             return functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
-        except ReplyError as error:
-            self._note_limit(error)
-            raise
+        except (ReplyError, _Exhausted) as error:
+            raise self._failure(error) from None
         except (NeedsLogEntry, NeedsSeed):
             raise self.needs_log(args) from None
         finally:
@@ -262,18 +280,21 @@ class Scripting:
     def load_library(self, code: bytes) -> functions.Library:
         """Run the code of a library, which registers its functions."""
         ctx = self._ctx
-        self._begin(read_only=True)
+        self._begin(read_only=True, is_load=True)
         try:
             return functions.load(self.interpreter, code, self)
+        except ReplyError as error:
+            raise self._failure(error, is_load=True) from None
         finally:
             ctx.in_script = False
             charges_entry = ctx.compat.charges_script_overhead
             ctx.budget.end_script(self.interpreter.work_left, charges_entry=charges_entry)
 
-    def _begin(self, *, read_only: bool) -> None:
+    def _begin(self, *, read_only: bool, is_load: bool = False) -> None:
         """Begin a script. With `read_only`, its writes are errors."""
         ctx, interpreter = self._ctx, self.interpreter
         interpreter.work_left = ctx.budget.begin_script()
+        interpreter.work_max = ctx.budget.units_of_run(is_load=is_load)
         interpreter.compat = ctx.compat
         ctx.in_script = True
         self._start = _Start(ctx, self.writes_checksum)
@@ -282,16 +303,25 @@ class Scripting:
         self._is_speculative = not read_only and not ctx.is_write
         self._has_written = False
 
-    def _note_limit(self, error: ReplyError) -> None:
-        if error in (too_much_work(), too_much_memory()):
-            self._ctx.budget.has_too_much_work = True
+    def _failure(self, error: Exception, *, is_load: bool = False) -> Exception:
+        """Return what to raise for a run that has failed."""
+        if isinstance(error, _Exhausted):
+            return error.error
+        if not isinstance(error, ReplyError) or error not in (too_much_work(), too_much_memory()):
+            return error
+        if is_load and error == too_much_work():
+            timeout = ReplyError("ERR", "Error registering functions: ERR FUNCTION LOAD timeout")
+            return self._ctx.budget.too_much(timeout)
+        return self._ctx.budget.too_much(error)
 
     def _end(self, args: Args) -> None:
         ctx = self._ctx
         ctx.in_script = False
         ctx.use(self._start.database)
         ctx.budget.end_script(self.interpreter.work_left)
-        if ctx.is_write:
+        if ctx.budget.needs_worker:
+            self._reads.pop(args[1], None)  # Nobody knows whether it would have written.
+        elif ctx.is_write:
             self._learn(args[1])
 
     def _seed(self) -> int:
@@ -367,7 +397,9 @@ class Scripting:
             return _refuse(args, as_redis=ctx.compat.redis_edge_replies)
         try:
             reply = self._call(definition, args)
-        except ReplyError:
+        except ReplyError as error:
+            if ctx.budget.may_be_long:
+                raise _Exhausted(error) from None
             if self._is_speculative and ctx.budget.is_out_of_bytes and not ctx.compat.charges_rows:
                 raise NeedsLogEntry from None  # A log entry does not count all of these bytes.
             if ctx.compat.scripts_share_work and ctx.budget.is_exhausted:
@@ -384,6 +416,8 @@ class Scripting:
         That may happen on one node only. So this restores everything that can change the result.
         """
         ctx, start = self._ctx, self._start
+        if ctx.keyspace.marks[-1] == FORGOTTEN:
+            raise CannotUndo(None)
         ctx.keyspace.number = start.number
         ctx.database = start.database
         ctx.undo(start.changes)
@@ -395,7 +429,9 @@ class Scripting:
         """Write to this node's log."""
         write = partial(_log.log, _LEVELS[level], "%s", quoted(text))
         if self._ctx.budget.in_worker:  # The script may be killed.
-            write()
+            self._logged_lines += 1
+            if self._logged_lines <= WORKER_LOG_LINES_MAX:
+                write()
         else:
             self._meter.hold(write, len(text))
 

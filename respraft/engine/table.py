@@ -9,6 +9,7 @@ from dataclasses import replace
 from pkgutil import resolve_name
 from typing import Any, Final
 
+from respraft.compat import LONG_COMMANDS_LEVEL
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.resp.errors import ReplyError, unknown_command, unknown_subcommand
 
@@ -87,10 +88,17 @@ class CommandTable:
                 refusal = self._refusal(b"%b|%b" % (definition.name, args[1].upper()))
                 return refusal or unknown_subcommand(definition.name.decode("ascii"), args[1])
             definition = subcommand
-        if definition.args_min <= len(args) <= definition.args_max:
+        if definition.args_min <= len(args) <= definition.args_max or self._is_long(definition, args):
             is_known = definition.level == 1 or self._allows(definition.level_for(args))
             return definition if is_known else _not_yet(definition)
         return definition.refuse_length(len(args))
+
+    def allows_long_commands(self) -> bool:
+        """Tell whether all nodes know long commands. The executor decides whether one may run."""
+        return self._allows(LONG_COMMANDS_LEVEL)
+
+    def _is_long(self, definition: Definition, args: Args) -> bool:
+        return definition.may_exceed and len(args) > definition.args_max and self.allows_long_commands()
 
     def _refusal(self, name: bytes) -> ReplyError | None:
         reason = self.refused.get(name)

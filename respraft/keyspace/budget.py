@@ -40,11 +40,23 @@ class OverBudget(Exception):
 class RowBudget:
     """Outside of a command there is no limit."""
 
-    __slots__ = ("_bytes_max", "_pinned", "_written", "held", "passed", "pinned_bytes", "stored", "touched")
+    __slots__ = (
+        "_bytes_max",
+        "_pinned",
+        "_written",
+        "held",
+        "held_max",
+        "passed",
+        "pinned_bytes",
+        "stored",
+        "touched",
+    )
 
     def __init__(self) -> None:
         self.held = 0
         """Begins anew for each command of a transaction or a script, because the earlier ones have let go."""
+        self.held_max = 0
+        """0: there is no limit. In a worker, this is the only one."""
         self.stored = 0
         self.touched = 0
         self.passed = 0
@@ -57,14 +69,14 @@ class RowBudget:
 
     def begin(self, bytes_max: int) -> None:
         """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
-        self._bytes_max = bytes_max
+        self._bytes_max = self.held_max = bytes_max
         self.held = self.stored = self.touched = self.passed = 0
         if self._written:
             self._written = {}
 
     def end(self) -> None:
         """Lift the limit. The charges stay as they are."""
-        self._bytes_max = 0
+        self._bytes_max = self.held_max = 0
 
     def unpin(self) -> None:
         """Forget the large rows that earlier commands have got."""
@@ -79,8 +91,8 @@ class RowBudget:
     def hold(self, size: int) -> None:
         """Charge bytes that stay in memory until the command ends."""
         self.held += size
-        if 0 < self._bytes_max < self.held:
-            raise OverBudget(self._bytes_max)
+        if 0 < self.held_max < self.held:
+            raise OverBudget(self.held_max)
         self.touch(size)
 
     def touch(self, size: int) -> None:
@@ -112,6 +124,7 @@ class RowBudget:
         journal keeps few copies of it.
         """
         if not self._bytes_max:
+            self.stored += size
             return
         if not new:
             if size <= SMALL_ROW_BYTES:

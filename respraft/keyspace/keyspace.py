@@ -36,7 +36,7 @@ from respraft.keyspace.record import (
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
-from respraft.keyspace.rows import RANGE_ROWS_MIN, Journal, Rows, Tally, end_of
+from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.system_tables import SystemTable
@@ -257,6 +257,16 @@ class Keyspace:
     def changed_bytes(self) -> int:
         """Return about how much memory the buffered changes take."""
         return self._tally.changed_bytes
+
+    def weigh_changes(self) -> int:
+        """Return the bytes of all rows that were written since the last flush, and are still there."""
+        return sum([rows.weigh_present() for rows in self._tally.changed])
+
+    def forget_journal(self) -> None:
+        """Free the journal in a worker, as a nested command begins. Its callers cannot be undone any more."""
+        self.journal.clear()
+        self.marks[1:] = [FORGOTTEN] * (len(self.marks) - 2) + [0]
+        self.trim()
 
     @property
     def written_bytes(self) -> int:

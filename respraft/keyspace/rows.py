@@ -39,6 +39,9 @@ RANGE_ROWS_MIN: Final = 1000
 """So many rows are worth deleting as one range. RocksDB deletes a range quickly, but each one that is not
 compacted yet makes reads slower."""
 
+FORGOTTEN: Final = -1
+"""The mark of a command whose changes the journal no longer has (`Keyspace.forget_journal`)."""
+
 Journal: TypeAlias = list["RowChange | Undo"]
 """What a command has changed, in order. `undo` reverts it."""
 
@@ -127,7 +130,7 @@ class Tally:
         """False: each change raises ReadOnly."""
         self.marks = [0]
         """Where the running commands have begun in the journal, the outermost one first. Rows are undone to
-        these positions only."""
+        these positions only. FORGOTTEN: the command cannot be undone."""
         self.changed: dict[Rows, None] = {}
         """Open maps with changes since the last hand-over."""
         self.changed_bytes = 0
@@ -471,6 +474,10 @@ class Rows:
     def weigh(self) -> int:
         """Return the memory of the recent changes."""
         return _memory_of_all(self._recent.rows)
+
+    def weigh_present(self) -> int:
+        """Return the bytes of the recently written rows that are there. No cache changes this number."""
+        return sum([len(key) + len(value) for key, value in self._recent.rows.items() if value is not None])
 
     def weigh_read(self) -> int:
         """Return the memory of the map itself, and of the rows that were read from the store."""

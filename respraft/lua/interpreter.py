@@ -12,8 +12,10 @@ from respraft.lua.state import (
     EARNING_CALLS_MAX,
     LIST_AT,
     PLAIN_KEYS,
+    REPLY_BYTES_MAX,
     SIMPLE,
     STAND_INS,
+    STRING_BYTES_MAX,
     Host,
     OutOfMemory,
     OutOfMemoryLate,
@@ -69,6 +71,15 @@ def too_much_memory() -> ReplyError:
     return ReplyError("ERR", "the script needs too much memory. It was stopped, and nothing was changed")
 
 
+def too_large() -> ReplyError:
+    """The script was stopped in a worker, and has changed nothing."""
+    return ReplyError(
+        "ERR",
+        f"the script needs too much memory for one string (at most {STRING_BYTES_MAX >> 20} MiB) or for "
+        f"its reply ({REPLY_BYTES_MAX >> 20} MiB). It was stopped, and nothing was changed",
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class Limits:
     """What one run may use. All nodes must have the same limits, except for `first_try_bytes`."""
@@ -76,9 +87,12 @@ class Limits:
     work: int = WORK_MAX
     memory_bytes: int = MEMORY_BYTES_MAX
     first_try_bytes: int = FIRST_TRY_BYTES_MAX
+    is_unlimited: bool = False
+    """See `State`. A lack of memory is then no reply, but raises MemoryError."""
 
 
 DEFAULT_LIMITS: Final = Limits()
+WORKER_LIMITS: Final = Limits(1 << 50, 1 << 30, 1 << 30, is_unlimited=True)
 
 
 class NeedsSeed(Exception):
@@ -103,6 +117,8 @@ class Interpreter:
         self.work_left = COMMAND_WORK_MAX
         """What is left for the scripts of this command. Set it to COMMAND_WORK_MAX for each one, and begin
         no script if it is negative."""
+        self.work_max = limits.work
+        """What the next runs may spend, if that is less than the limit."""
         self.compat = CURRENT
         self._plain = self._running = _Runner(limits, PLAIN_KEYS)
         self._runners = {PLAIN_KEYS: self._plain}
@@ -196,6 +212,8 @@ class Interpreter:
             if len(result) > SIMPLE and _reason(result) == b"keys":
                 result = self._execute_with_object_keys(called, text, words, keys, host, seed)
         except OutOfMemory as error:
+            if self._limits.is_unlimited:
+                raise MemoryError from None
             self.work_left -= self._most_work  # It took as long as much work does.
             raise (too_much_work() if isinstance(error, _GivenUp) else too_much_memory()) from None
         if isinstance(result, bytes):
@@ -203,6 +221,8 @@ class Interpreter:
         if len(result) > SIMPLE:
             if _reason(result) == b"seed":
                 raise NeedsSeed
+            if _reason(result) == b"size":
+                raise too_large()
             if _reason(result) == b"work":
                 self.work_left -= self._most_work
                 raise too_much_work()
@@ -263,7 +283,7 @@ class _Runner:
         self.scripts: dict[bytes, Script] = {}
         self._compiled: tuple[dict[bytes, Any], dict[bytes, Any]] = {}, {}
         """Scripts and libraries, by their texts."""
-        self.state = State(limits.first_try_bytes, keys, is_first_try=True)
+        self.state = self._new_state()
         self._fresh: State | None = None
         """The new state that runs a script again, because it needs more memory."""
         self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
@@ -308,9 +328,12 @@ class _Runner:
             try:
                 result = self._run_in(self.state, owner, compiled, called, words, keys, host, seed)
                 # An overflow can hide that the memory has run out, if the sandbox has no stack to notice it.
-                if not self.state.has_overflowed or _is_stopped(result):
+                # An unlimited state has the same history on all nodes, so it needs no second try.
+                if not self.state.has_overflowed or _is_stopped(result) or self._limits.is_unlimited:
                     return result
             except OutOfMemory as error:
+                if self._limits.is_unlimited:
+                    raise
                 self._renew()
                 if is_new and isinstance(error, OutOfMemoryLate):
                     raise _GivenUp from None
@@ -341,7 +364,7 @@ class _Runner:
         seed: int,
     ) -> tuple[Any, ...]:
         state.use_compat(owner.compat)
-        result = state.run(compiled, called, words, keys, host, self._limits.work, seed)
+        result = state.run(compiled, called, words, keys, host, min(self._limits.work, owner.work_max), seed)
         if self._keys == STAND_INS:
             self.needs_stand_ins = state.needs_stand_ins()
         return result
@@ -355,7 +378,8 @@ class _Runner:
             try:
                 compiled = self.state.compile(code, _NAMES[library], library=library)
             except OutOfMemory:
-                pass
+                if self._limits.is_unlimited:
+                    raise MemoryError from None
             except BaseException:
                 self._renew()
                 raise
@@ -377,11 +401,20 @@ class _Runner:
                 self._renew()
             self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
+    def _new_state(self) -> State:
+        limits = self._limits
+        return State(
+            limits.first_try_bytes,
+            self._keys,
+            is_first_try=not limits.is_unlimited,
+            is_unlimited=limits.is_unlimited,
+        )
+
     def _renew(self) -> None:
         """Take a new Lua state."""
         self.scripts, self._compiled = {}, ({}, {})
         self.state.close()
-        self.state = State(self._limits.first_try_bytes, self._keys, is_first_try=True)
+        self.state = self._new_state()
         self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
 

@@ -30,6 +30,7 @@ FOLDER: Final = Path(__file__).parent / "sandbox"
 FILES: Final = (
     "native",
     "limits",
+    "unlimited",
     "base",
     "stand_ins",
     "random",
@@ -81,6 +82,14 @@ EARNING_CALLS_MAX: Final = 16_000
 ROOM_BYTES: Final = 64 << 10
 """A reply must leave this much memory free."""
 
+STRING_BYTES_MAX: Final = 128 << 20
+REPLY_BYTES_MAX: Final = 256 << 20
+"""In an unlimited state, a run stops with the reason "size" at a longer string or reply."""
+
+LIMIT_PER_LIVE_BYTE: Final = 8
+"""Each collection moves the memory limit of an unlimited state: to so many times the live data, plus the
+first limit. So it only stops a single step that allocates very much."""
+
 WORDS_AT_ONCE_MAX: Final = 200
 """More arguments come to Lua as tables, because its stack is limited."""
 
@@ -129,17 +138,27 @@ class OutOfMemoryLate(OutOfMemory):
 class State:
     """A Lua state that runs scripts, one after the other. `close` it at the end."""
 
-    def __init__(self, bytes_max: int, keys: bytes = PLAIN_KEYS, *, is_first_try: bool = False) -> None:
+    def __init__(
+        self,
+        bytes_max: int,
+        keys: bytes = PLAIN_KEYS,
+        *,
+        is_first_try: bool = False,
+        is_unlimited: bool = False,
+    ) -> None:
         """Make a new state.
 
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
             keys: PLAIN_KEYS, STAND_INS or ADDRESSES.
             is_first_try: Whether a run that lacks memory begins again in a state with more.
+            is_unlimited: For a worker. Garbage is freed during a run (`lua/sandbox/unlimited.lua`).
         """
         self.has_overflowed = False
         """A stack has overflowed. Lua then allows deeper calls than a new state, so this one must go."""
         self._keys = keys
+        self._bytes_max = bytes_max
+        self._is_unlimited = is_unlimited
         self.lacks_memory = False
         """A run has reached the memory limit. The state must go, too."""
         self.used_before = 0
@@ -151,7 +170,7 @@ class State:
         self._parts: list[Any] = []
         """The beginning of a long result, or the arguments of a long command."""
         self._protocol = 2
-        self._strings = Strings()
+        self._strings = Strings(are_free=is_unlimited)
         self._documents = Documents(self._strings, self._fits, self._takes, is_first_try=is_first_try)
         self._work = self._seed = 0  # Of the present run.
         self._work_of_commands = 0  # That Lua has not counted yet.
@@ -189,6 +208,7 @@ class State:
             b"bound_pattern": self._guarded(bound, (0, 0)),
             b"has_room": self._guarded(self._has_room, False),
             b"note_overflow": self._note_overflow,
+            b"note_collection": self._guarded(self._note_collection, 0),
             b"limit_memory": self._limit_memory,
             b"lift_limit": self._lift_limit,
         }
@@ -198,6 +218,8 @@ class State:
                 b"bytes_per_unit": BYTES_PER_UNIT,
                 b"call_units": CALL_UNITS,
                 b"earning_calls_max": EARNING_CALLS_MAX,
+                b"string_bytes_max": STRING_BYTES_MAX,
+                b"reply_bytes_max": REPLY_BYTES_MAX,
                 b"source": CHUNK_NAME,
                 b"keys": self._keys,
                 b"host": runtime.table_from(host),
@@ -209,7 +231,7 @@ class State:
                 core[b"libraries"] = install(
                     runtime, core[b"charge"], core[b"made"], core[b"object_keys"], core[b"bulk"]
                 )
-            if name != "stand_ins" or self._keys == STAND_INS:
+            if {"stand_ins": self._keys == STAND_INS, "unlimited": self._is_unlimited}.get(name, True):
                 load(_compiled_files()[name])(core)
         _set_switches(core, self._compat)
         return core
@@ -416,6 +438,8 @@ class State:
             return value if not isinstance(value, bytes) or self._takes(value, 0) else _NO_MEMORY
         strings = strings_in(value)
         size = sum(map(len, strings))
+        if self._is_unlimited:  # The budget has bounded the reply.
+            self._limit += ELEMENT_BYTES * len(strings)
         if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1) + ROOM_BYTES):
             return _NO_MEMORY
         units, price = self._strings.weigh(strings, self._seed) if size > SMALL_BYTES else (0, 1)
@@ -465,6 +489,13 @@ class State:
 
     def _note_overflow(self) -> None:
         self.has_overflowed = True
+
+    def _note_collection(self) -> int:
+        """Move the limit of an unlimited state. Return the bytes in use."""
+        used = self.used()
+        self._limit = LIMIT_PER_LIVE_BYTE * used + self._bytes_max
+        self._limit_memory()
+        return used
 
     def _limit_memory(self) -> None:
         self._set_limit(self._limit, True)

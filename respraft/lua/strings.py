@@ -60,8 +60,9 @@ _NUMBER: Final = re.compile(
 class Strings:
     """The strings that a run has seen."""
 
-    def __init__(self) -> None:
-        """Begin without strings."""
+    def __init__(self, *, are_free: bool = False) -> None:
+        """Begin without strings. `are_free`: the run has no limit for work, so nothing is looked at."""
+        self._are_free = are_free
         self.used = False
         """Whether there were strings since the last `clear`."""
         self._seen: set[int] = set()  # The hashes of long strings in Python, which differ as the strings do.
@@ -84,6 +85,8 @@ class Strings:
             seed: Decides which of many short strings are looked at. It must be the same on every node.
         """
         self.used = True
+        if self._are_free:
+            return 0, 1
         if len(texts) > FREE_STRINGS or len(texts) == 1:
             step = len(texts) // SAMPLES_MAX + 1
             first = (seed ^ seed >> 20) % step
@@ -98,6 +101,8 @@ class Strings:
         pays for the others that have its place in a large hash table.
         """
         units, price = self.weigh_long(texts)
+        if self._are_free:
+            return units, price
         for text in texts:
             if len(text) < LONG_BYTES:
                 chain = self._chains.setdefault(hash_short(text) & _MANY_PLACES, set())
@@ -111,7 +116,7 @@ class Strings:
         """Do the same for the long strings alone."""
         self.used = True
         units, price = 0, 1
-        for text in texts:
+        for text in () if self._are_free else texts:
             if len(text) < LONG_BYTES:
                 continue
             if len(text) > FREE_DIGITS:

@@ -3,7 +3,6 @@
 from typing import Final
 
 import pytest
-import redis
 
 from respraft.engine.budget import WRITE_WORK_MAX
 from tests.integration.cluster import Cluster, ClusterFactory
@@ -52,12 +51,7 @@ def test_a_client_that_sends_a_megabyte_of_next_to_nothing_gets_its_last_reply(
     assert send_and_read(port, piece * (MIB // len(piece) // 4) + END, until=ENDED, seconds=60.0)
 
 
-def test_a_command_with_too_many_keys_is_not_replicated(shared_cluster: Cluster) -> None:
-    leader = shared_cluster.leader()
-    with shared_cluster.client(leader) as client:
+def test_a_command_with_very_many_keys_completes(shared_cluster: Cluster) -> None:
+    with shared_cluster.client(shared_cluster.leader()) as client:
         client.set("flood:first", 1)
-        before = shared_cluster.status(leader)["last_index"]
-        with pytest.raises(redis.ResponseError, match="too many arguments for 'del' command: at most 100000"):
-            client.delete(*range(WRITE_WORK_MAX + 1))
-        assert client.get("flood:first") == b"1"
-        assert shared_cluster.status(leader)["last_index"] == before
+        assert client.delete("flood:first", *[f"flood:{number}" for number in range(WRITE_WORK_MAX)]) == 1

@@ -12,7 +12,7 @@ from typing import Final
 
 from respraft.engine.arguments import parse_database
 from respraft.engine.definition import NO_MULTI, Args, Definition, Kind
-from respraft.engine.multi import COMMANDS_MAX, Watched
+from respraft.engine.multi import ARGUMENTS_MAX, COMMANDS_MAX, Watched
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED, SimpleString
 
@@ -22,11 +22,14 @@ HELD: Final = b"(held)"
 AT_ONCE: Final = frozenset([b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"QUIT", b"RESET", HELD])
 """Commands that are executed inside a transaction, and not queued."""
 
-BYTES_MAX: Final = 64 << 20
+BYTES_MAX: Final = 128 << 20
 """Longer transactions are refused. One log entry has all of it."""
 
-ARGUMENTS_MAX: Final = 1_000_000
-"""Each node needs 0.2 s to read this many from the log."""
+LONG_ARGUMENTS_MAX: Final = 8_000_000
+"""Arguments of all commands. Each one takes about 70 bytes more of the node's memory until EXEC."""
+
+SHORT_BYTES_MAX: Final = 64 << 20
+"""Bytes of a transaction while some nodes know no long commands. `engine/multi.py` has the other limits."""
 
 WATCHED_MAX: Final = 10_000
 """Keys that a connection may watch. Each node compares all of them when it applies the transaction."""
@@ -38,14 +41,26 @@ WATCHED_BYTES_MAX: Final = 1 << 20
 class Transaction:
     """The commands that a client has sent since MULTI."""
 
-    __slots__ = ("arguments", "bytes", "commands", "databases", "failed", "local", "selected", "writes")
+    __slots__ = (
+        "allows_long",
+        "arguments",
+        "bytes",
+        "commands",
+        "databases",
+        "failed",
+        "local",
+        "selected",
+        "writes",
+    )
 
-    def __init__(self, database: int) -> None:
+    def __init__(self, database: int, *, allows_long: bool = False) -> None:
         """Begin without commands.
 
         Args:
             database: The connection's.
+            allows_long: `CommandTable.allows_long_commands`.
         """
+        self.allows_long = allows_long
         self.commands: list[Args] = []
         """Those that run on the keyspace, in order."""
         self.databases: list[int] = []
@@ -74,12 +89,11 @@ class Transaction:
             return QUEUED
         self.bytes += sum(map(len, args))
         self.arguments += len(args)
-        if self.bytes > BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX:
-            return ReplyError(
-                "ERR",
-                f"the transaction is too large: at most {COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and "
-                f"{BYTES_MAX} bytes. Nothing will be executed. Split it",
-            )
+        if self.bytes > SHORT_BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX:
+            most = self._passed_limit()
+            if most:
+                text = f"the transaction is too large: at most {most}. Nothing will be executed. Split it"
+                return ReplyError("ERR", text)
         if definition.kind is not Kind.LOCAL:
             self.commands.append(args)
             self.databases.append(self.selected)
@@ -90,6 +104,14 @@ class Transaction:
             with suppress(ReplyError):  # Otherwise EXEC returns this error.
                 self.selected = parse_database(args[1])
         return QUEUED
+
+    def _passed_limit(self) -> str:
+        """Return the limits if a transaction that must be a long command is above them, or else ""."""
+        if not self.allows_long:
+            return f"{COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and {SHORT_BYTES_MAX} bytes"
+        if self.bytes > BYTES_MAX or self.arguments > LONG_ARGUMENTS_MAX:
+            return f"{LONG_ARGUMENTS_MAX} words and {BYTES_MAX} bytes"
+        return ""
 
     def fail(self) -> None:
         """Drop all commands. Only the refusal by EXEC is left to do."""

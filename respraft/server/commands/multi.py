@@ -41,11 +41,11 @@ _TOO_LONG: Final = ReplyError("ERR", "not executed: earlier replies are too long
 
 
 @command("MULTI", arity=1, flags=_FLAGS)
-def multi(_server: ServerView, client: ClientView, _args: Args) -> Reply:
+def multi(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Begin a transaction."""
     if client.transaction is not None:
         raise ReplyError("ERR", "MULTI calls can not be nested")
-    client.transaction = Transaction(client.database)
+    client.transaction = Transaction(client.database, allows_long=server.table.allows_long_commands())
     return OK
 
 

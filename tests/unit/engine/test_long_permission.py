@@ -8,12 +8,11 @@ from respraft.compat import CURRENT, at_level
 from respraft.engine.acl import User, changed, load_user, stored_form
 from respraft.engine.acl_users import all_attributed
 from respraft.engine.multi import encode_transaction
-from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.unit.commands.keyspace import Keyspace
 
-LONG: Final = [b"EVAL", b"while true do end", b"0"]
+LONG: Final = [b"EVAL", b"for i = 1, 2e6 do end return 1", b"0"]
 
 
 def at(level: int) -> Keyspace:
@@ -63,7 +62,7 @@ def test_the_rule_is_refused_in_a_selector_and_below_level_3() -> None:
 @pytest.mark.parametrize("rules", [b"~* &* +@all", b"~* +eval"])
 def test_a_user_with_the_rule_is_refused_alone_and_in_a_transaction(name: bytes, rules: bytes) -> None:
     keyspace = at(3)
-    for rule, outcome in ((b"-@long", ReplyError), (b"+@long", TooLong)):
+    for rule, outcome in ((b"-@long", ReplyError), (b"+@long", int)):
         assert keyspace.apply([b"ACL", b"SETUSER", name, user_with(rules).text(), rule]) == OK
         (command,) = all_attributed(keyspace.machine.users[name], [LONG])
         assert isinstance(keyspace.apply(command), outcome)
@@ -73,7 +72,7 @@ def test_a_user_with_the_rule_is_refused_alone_and_in_a_transaction(name: bytes,
 
 def test_a_timeout_of_0_refuses_long_commands() -> None:
     keyspace = at(3)
-    assert isinstance(keyspace.apply(LONG), TooLong)
+    assert keyspace.apply(LONG) == 1
     assert keyspace.apply([b"CONFIG", b"SET", b"long-command-timeout", b"0"]) == OK
     assert isinstance(keyspace.apply(LONG), ReplyError)
 

@@ -179,10 +179,11 @@ def test_keys_after_their_number(words: str, keys: str) -> None:
         ("touch", READ_WORK_MAX),
     ],
 )
-def test_a_command_with_too_many_arguments_is_refused_before_it_runs(name: str, most: int) -> None:
+def test_a_command_with_too_many_arguments_is_refused_below_level_3(name: str, most: int) -> None:
+    table = CommandTable([lookup(name.encode())], allows=lambda level: level <= 2)
     args = [name.encode(), *[b"k"] * most]
-    assert isinstance(COMMANDS.check(args), Definition)
-    refusal = COMMANDS.check([*args, b"k"])
+    assert isinstance(table.check(args), Definition)
+    refusal = table.check([*args, b"k"])
     assert isinstance(refusal, ReplyError)
     assert f"too many arguments for '{name}' command: at most {most}." in str(refusal)
 

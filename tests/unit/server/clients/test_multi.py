@@ -24,6 +24,16 @@ def test_a_transaction_with_too_many_arguments_is_refused() -> None:
     assert "at most 100000 commands, 10 words" in refusal.text
 
 
+def test_a_transaction_may_be_larger_when_all_nodes_know_long_commands() -> None:
+    transaction = Transaction(0, allows_long=True)
+    definition = lookup(b"DEL")
+    assert definition is not None
+    with patch.object(module, "ARGUMENTS_MAX", 2), patch.object(module, "LONG_ARGUMENTS_MAX", 10):
+        replies = [transaction.add(definition, [b"DEL", b"a", b"b", b"c"]) for _ in range(3)]
+    assert replies[:2] == [QUEUED, QUEUED]
+    assert "at most 10 words" in str(replies[2])
+
+
 def test_a_connection_cannot_watch_any_number_of_keys() -> None:
     server = FakeServer()
     with patch.object(multi, "WATCHED_MAX", 2):
