@@ -11,24 +11,6 @@ local tables = {
     COUNTING_UNITS = 0.125, -- For each key that `measure` counts.
 }
 
--- Return what is left of `room` behind the values in a table, or a negative number. 64 bytes count as a value.
-local function room_behind(value, room)
-    for _, element in next, value do
-        local kind = type(element)
-        room = room - 1
-        if kind == 'string' then
-            room = room - #element / 64
-        elseif kind == 'table' and room >= 0 then
-            room = room_behind(element, room)
-        end
-        if room < 0 then
-            break
-        end
-    end
-    return room
-end
-tables.room_behind = room_behind
-
 -- Return the number of keys, and the highest key if all of them are integers from 1 on.
 function tables.measure(value)
     local count, highest = 0, 0

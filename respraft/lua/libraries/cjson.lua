@@ -2,7 +2,7 @@
 
 local require = ...
 local arguments = require('arguments')
-local encode = require('json_encode')
+local encode = require('json_encode').encode
 local decode = require('json_decode')
 local format, pairs, select, type = string.format, pairs, select, type
 local argument_error, as_int, as_string = arguments.argument_error, arguments.as_int, arguments.as_string

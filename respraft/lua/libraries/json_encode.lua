@@ -126,8 +126,10 @@ function append_table(pieces, count, value, depth, settings)
     return count + 1
 end
 
-return function(value, settings)
+local function encode(value, settings)
     local pieces = {}
     append(pieces, 0, value, 0, settings)
     return (made(concat(pieces)))
 end
+
+return { encode = encode, escape = escape }

@@ -10,7 +10,7 @@ local null = require('null')
 local tables = require('bulk_tables')
 local concat, error, find, format, next = table.concat, error, string.find, string.format, bulk.next
 local rawget, type, unpack = rawget, type, unpack
-local measure, room_behind, COUNTING_UNITS = tables.measure, tables.room_behind, tables.COUNTING_UNITS
+local measure, COUNTING_UNITS = tables.measure, tables.COUNTING_UNITS
 local note, pay, write = bulk.note, bulk.pay, bulk.write
 
 local VALUE_UNITS, NUMBER_UNITS, TABLE_UNITS, NEW_KEY_UNITS, NOTE_UNITS = 0.625, 0.5, 0.625, 0.5, 8
@@ -29,7 +29,9 @@ local first_heads, later_heads, room_for_heads
 local function flush(pieces, count)
     write('template', concat(pieces, '', 1, count), unpack(numbers, 1, number_count))
     marks, number_count, unwritten = marks + number_count, 0, 0
-    room_for_heads = room_for_heads or HEADS_MAX -- They do not pay in a small document.
+    if room_for_heads == nil and careful_bytes > 0 then
+        room_for_heads = HEADS_MAX -- They do not pay in a small document.
+    end
 end
 
 -- Pay, and send the `count` pieces on if they are many. Return the number of pieces that are left.
@@ -87,10 +89,10 @@ local function append_key(pieces, count, key, heads)
     local separator = heads == first_heads and '{' or ','
     pieces[count + 1], left = separator, left - NEW_KEY_UNITS
     if type(key) == 'string' then
-        if room_for_heads and room_for_heads > 0 and #key <= HEAD_BYTES and careful_bytes > 0 then
+        if room_for_heads and #key <= HEAD_BYTES then
             heads[key] = separator .. '\255' .. key .. '\255:'
             note(heads[key])
-            room_for_heads, left = room_for_heads - 1, left - NOTE_UNITS
+            room_for_heads, left = room_for_heads > 1 and room_for_heads - 1, left - NOTE_UNITS
         end
         count = append_string(pieces, count + 1, key)
         pieces[count + 1] = ':'
@@ -144,6 +146,9 @@ local function append_table(pieces, count, value, depth)
             if head then
                 count = count + 1
                 pieces[count], marks = head, marks + 2
+            elseif not room_for_heads and type(key) == 'string' and #key < HEAD_BYTES and careful_bytes > 0 then
+                pieces[count + 1], pieces[count + 2] = heads == first_heads and '{\255' or ',\255', key
+                pieces[count + 3], count, marks, units = '\255:', count + 3, marks + 2, units + NEW_KEY_UNITS
             else
                 count = append_key(pieces, count, key, heads)
             end
@@ -201,7 +206,7 @@ local function encode(grant, value, is_careful)
     depth_max = settings.encode_max_depth < DEPTH_MAX and settings.encode_max_depth or DEPTH_MAX
     number_format = settings.encode_number_precision ~= 14 and '%.' .. settings.encode_number_precision .. 'g'
     left, unwritten, numbers, number_count, marks = grant, 0, {}, 0, 0
-    first_heads, later_heads, room_for_heads = {}, {}, false
+    first_heads, later_heads, room_for_heads = {}, {}, nil
     careful_bytes, empty_places = is_careful and 0 or ALONE_BYTES, tables.price_of_empty_places()
     local pieces = {}
     local count = (type(value) == 'table' and append_table or append_string)(pieces, 0, value, 1)
@@ -210,11 +215,55 @@ local function encode(grant, value, is_careful)
 end
 
 local general, run = require('json_encode'), bulk.run
-local FEW_VALUES, FEW_BYTES = 24, 500 -- The general code is as fast for these.
+local encode_generally, escape = general.encode, general.escape
+local FEW_PIECES, FEW_BYTES = 256, 256 -- Python is not worth a call for these.
+
+-- Append a small and plain table as JSON, not as a template, while the hook counts. Return nil for other tables.
+local function append_small(pieces, count, value)
+    local separator, index, before = '{"', 0, count
+    for key, element in next, value do
+        if key == index + 1 and separator == '{"' then
+            if key == 2 and (count - before) * #value > FEW_PIECES then
+                return nil -- The other elements are probably like the first.
+            end
+            index, count = key, count + 1
+            pieces[count] = key == 1 and '[' or ','
+        elseif index == 0 and type(key) == 'string' and #key <= FEW_BYTES then
+            pieces[count + 1], pieces[count + 2], pieces[count + 3] = separator, escape(key), '":'
+            separator, count = ',"', count + 3
+        else
+            return nil
+        end
+        local kind = type(element)
+        if count > FEW_PIECES then
+            return nil
+        elseif kind == 'string' and #element <= FEW_BYTES then
+            pieces[count + 1], pieces[count + 2], pieces[count + 3] = '"', escape(element), '"'
+            count = count + 3
+        elseif kind == 'number' and element - element == 0 then
+            pieces[count + 1], count = element, count + 1
+        elseif kind == 'boolean' or element == null then
+            pieces[count + 1], count = element == null and 'null' or element and 'true' or 'false', count + 1
+        else
+            count = kind == 'table' and append_small(pieces, count, element)
+            if not count then
+                return nil
+            end
+        end
+    end
+    pieces[count + 1] = index > 0 and ']' or separator == '{"' and '{}' or '}'
+    return count + 1
+end
 
 return function(value, current_settings)
     local kind = type(value)
-    if kind == 'table' and room_behind(value, FEW_VALUES) < 0 or kind == 'string' and #value > FEW_BYTES then
+    if kind == 'table' and not current_settings.changed then
+        local pieces = {}
+        if append_small(pieces, 0, value) then
+            return (made(concat(pieces)))
+        end
+    end
+    if kind == 'table' or kind == 'string' and #value > FEW_BYTES then
         settings = current_settings
         local ok, text = run(encode, value, false)
         if ok and not text then
@@ -225,5 +274,5 @@ return function(value, current_settings)
             return (made(text))
         end
     end
-    return (general(value, current_settings))
+    return (encode_generally(value, current_settings))
 end

@@ -40,7 +40,7 @@ local libraries = {
 
 if bulk then
     local use_json, use_msgpack = require('cjson').use, require('cmsgpack').use
-    local json_encode, json_encode_bulk = require('json_encode'), require('json_encode_bulk')
+    local json_encode, json_encode_bulk = require('json_encode').encode, require('json_encode_bulk')
     local json_decode, json_decode_bulk = require('json_decode'), require('json_decode_bulk')
     local msgpack_encode, msgpack_encode_bulk = require('msgpack_encode').append, require('msgpack_encode_bulk')
     local msgpack_decode, msgpack_decode_bulk = require('msgpack_decode'), require('msgpack_decode_bulk')

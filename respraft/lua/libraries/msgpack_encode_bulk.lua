@@ -7,7 +7,7 @@ local tables = require('bulk_tables')
 local general = require('msgpack_encode')
 local string_header, table_header, DEPTH_MAX = general.string_header, general.table_header, general.DEPTH_MAX
 local concat, frexp, next, type = table.concat, math.frexp, bulk.next, type
-local measure, room_behind, COUNTING_UNITS = tables.measure, tables.room_behind, tables.COUNTING_UNITS
+local measure, COUNTING_UNITS = tables.measure, tables.COUNTING_UNITS
 local pay, write = bulk.pay, bulk.write
 
 local VALUE_UNITS, KEY_UNITS, WORD_UNITS, RARE_NUMBER_UNITS, TABLE_UNITS = 0.5, 0.375, 0.875, 12, 0.5
@@ -146,8 +146,25 @@ local function encode(grant, value)
     return left, bulk.finish(0, 'bytes', concat(pieces, '', 1, count))
 end
 
+-- Return what is left of `room` behind the values in a table, or a negative number. 64 bytes count as a value.
+local function room_behind(value, room)
+    for _, element in next, value do
+        local kind = type(element)
+        room = room - 1
+        if kind == 'string' then
+            room = room - #element / 64
+        elseif kind == 'table' and room >= 0 then
+            room = room_behind(element, room)
+        end
+        if room < 0 then
+            break
+        end
+    end
+    return room
+end
+
 local append_generally, run = general.append, bulk.run
-local FEW_VALUES = 10 -- The general code is as fast for these.
+local FEW_VALUES = 16 -- The general code is as fast for these.
 
 -- As `append` in `msgpack_encode.lua`, for an argument of `pack`.
 return function(pieces, count, value)

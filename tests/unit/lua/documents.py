@@ -90,7 +90,7 @@ def _value(random: Random, characters: list[str], size: int) -> Any:
 def plain_value(random: Random) -> Any:
     """Return a list with up to some hundred values in it. Half of them need no escapes in JSON."""
     characters = random.choice((_CHARACTERS, ["a", "b", "key", " ", "x1", ":"]))
-    return [_value(random, characters, random.choice((10, 40, 100))) for _ in range(2)]
+    return [_value(random, characters, random.choice((2, 10, 40, 100))) for _ in range(2)]
 
 
 def json_text(random: Random) -> bytes:
