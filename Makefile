@@ -94,7 +94,7 @@ costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take long
 	$(RUN_COMPILED) $(BIN)/python -m tests.overload.costly $(ARGS)
 
 applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
-	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) tests/compat/applications $(ARGS)
+	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)
 
 fuzz: $(INSTALLED_FUZZ) ## Search for input that breaks a node. MINUTES=60 TARGET=frames; the default target is `requests`
 	$(BIN)/python -m tests.fuzz $(TARGET) -max_total_time=$$(($(MINUTES) * 60)) $(ARGS)

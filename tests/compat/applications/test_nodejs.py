@@ -3,49 +3,20 @@
 The programs are in `node/`. They are clients of the two nodes that survive.
 """
 
-import fcntl
-import shutil
-import subprocess
-from pathlib import Path
-from typing import Final
-
 import pytest
 
 from tests.compat.applications.counting import count_on
-from tests.compat.applications.trial import Trial
+from tests.compat.applications.trial import NODE_SOURCES, Trial
 from tests.integration.cluster import REPOSITORY
-
-SOURCES: Final = Path(__file__).parent / "node"
-INSTALLED: Final = REPOSITORY / "build" / "applications-node"
-
-
-@pytest.fixture(scope="session")
-def node_path() -> str:
-    """Install the packages of `node/package.json`, and return where they are."""
-    if shutil.which("npm") is None:
-        pytest.skip("npm is missing: install Node.js 20 or newer")
-    INSTALLED.mkdir(parents=True, exist_ok=True)
-    lock = INSTALLED / "package-lock.json"
-    with (INSTALLED / "lock").open("w") as others:
-        fcntl.flock(others, fcntl.LOCK_EX)  # Tests run in several processes.
-        wanted = (SOURCES / lock.name).read_bytes()
-        if not lock.exists() or lock.read_bytes() != wanted:
-            shutil.copy(SOURCES / "package.json", INSTALLED)
-            lock.write_bytes(wanted)
-            try:
-                subprocess.run(
-                    ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=INSTALLED, check=True
-                )
-            except BaseException:
-                lock.unlink()
-                raise
-    return str(INSTALLED / "node_modules")
 
 
 def work(trial: Trial, node_path: str, program: str, notes: int, **environment: str) -> list[str]:
     """Run a program until it has written so many notes, and kill the leader after some. Return the notes."""
     trial.start(
-        "node", str(SOURCES / program), *trial.urls[:2], environment={"NODE_PATH": node_path, **environment}
+        "node",
+        str(NODE_SOURCES / program),
+        *trial.urls[:2],
+        environment={"NODE_PATH": node_path, **environment},
     )
     trial.wait_for_notes(10)
     trial.kill_leader()
@@ -80,7 +51,7 @@ def test_no_more_requests_pass_than_are_allowed(trial: Trial, node_path: str) ->
 
 @pytest.mark.parametrize("client", ["ioredis", "ioredis, Cluster", "node-redis"])
 def test_a_client_goes_on_when_the_leader_dies(trial: Trial, node_path: str, client: str) -> None:
-    count_on(trial, ["node", str(SOURCES / "drivers.js")], {"NODE_PATH": node_path, "CLIENT": client})
+    count_on(trial, ["node", str(NODE_SOURCES / "drivers.js")], {"NODE_PATH": node_path, "CLIENT": client})
 
 
 @pytest.mark.parametrize("example", ["ioredis.js", "node_redis.js", "node_redis_cluster.js"])

@@ -23,6 +23,9 @@ MASTER: Final = "mymaster"
 PYTHON: Final = (sys.executable, "-m")
 """Begins the command of a Python module."""
 
+NODE_SOURCES: Final = Path(__file__).parent / "node"
+"""The programs for Node.js."""
+
 _NOTES: Final = "APPLICATION_NOTES"
 _URL: Final = "APPLICATION_URL"
 
@@ -106,6 +109,14 @@ class Trial:
             )
         self._processes.append(process)
         return process
+
+    def run(self, *command: str, environment: Mapping[str, str] | None = None) -> list[str]:
+        """Run a program until it ends well. Return the notes that were written meanwhile."""
+        earlier = len(self.notes())
+        process = self.start(*command, environment=environment)
+        assert process.wait() == 0, f"{command!r} ended with exit code {process.returncode}"
+        self._processes.remove(process)
+        return self.notes()[earlier:]
 
     def notes(self) -> list[str]:
         """Return what the application has written down so far."""
