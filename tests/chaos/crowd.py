@@ -10,6 +10,7 @@ from tests.chaos.clients import Client, Record
 from tests.chaos.collectors import Collector, Scribbler
 from tests.chaos.customers import AccountClient
 from tests.chaos.job_queue import ColdReader, JobQueue, QueueProducer, QueueWorker
+from tests.chaos.ledger import Clerk, Ledger, LongClerk
 from tests.chaos.listeners import News, Publisher, Subscriber
 from tests.chaos.workers import Consumer, Jobs, Producer
 from tests.chaos.world import BALLAST_KEY, World
@@ -35,6 +36,7 @@ class Crowd:
         self._world = world
         self._accounts, self._elements, self._jobs, self._news = Accounts(), Elements(), Jobs(), News()
         self._queue = JobQueue()
+        self.ledger: Final = Ledger()
         numbers, record, think_s = count(), world.record, world.think_s
 
         def common() -> tuple[int, World, Record, int]:
@@ -52,6 +54,7 @@ class Crowd:
         self._writers.append(ColdReader(*common(), [BALLAST_KEY % each for each in range(world.ballast)]))
         self._consumers = [Consumer(*common(), self._jobs) for _ in range(CONSUMERS)]
         self._subscribers = [Subscriber(*common(), self._news) for _ in range(SUBSCRIBERS)]
+        self._writers += [kind(*common(), self.ledger) for kind in (Clerk, Clerk, LongClerk, LongClerk)]
 
     @property
     def jobs_delivered(self) -> int:
@@ -116,6 +119,11 @@ class Crowd:
             "No job of the queue with BLMOVE and LREM is lost or delivered twice",
             self.jobs_delivered,
             self._queue.check(run),
+        )
+        yield (
+            "Each long write counts once and as a whole, or not at all, and each read sees that",
+            len(self.ledger.sent) + len(self.ledger.audits),
+            self.ledger.check(run),
         )
         received = sum(map(len, self._news.pieces))
         yield "All subscribers get the same messages in one order", received, self._news.check()

@@ -7,16 +7,21 @@ import contextlib
 import itertools
 import os
 import shutil
+import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
+from tests.chaos.clients import PATIENCE_S
+from tests.chaos.ledger import RUNAWAY
 from tests.chaos.proxy import FREE, Rule
 from tests.chaos.world import END_S, World
 from tests.integration.clocks import set_clock
 from tests.integration.injection import injected
+from tests.integration.processes import fork_servers, workers
 
 Fault = Callable[[World], None]
 
@@ -293,11 +298,48 @@ def flush(world: World) -> None:
         world.ask(number, "RAFT.SNAPSHOT", "NOW")
 
 
+def kill_workers(world: World) -> None:
+    """Workers of one node, the leader or all nodes are killed with SIGKILL, or their fork servers are."""
+    draw = world.rng.random()
+    with world.claim(leader=draw < 0.4, count=world.size if draw > 0.7 else 1) as chosen:
+        nodes = [world.cluster.pid(number) for number in chosen]
+        for _ in range(world.rng.randint(1, 3)):
+            find = world.rng.choice((workers, workers, fork_servers))
+            world.await_long_command()
+            for _ in range(world.rng.choice((1, 1, 50))):  # Also those that replace them.
+                for pid in itertools.chain.from_iterable(map(find, nodes)):
+                    world.note(f"kills process {pid} of the {find.__name__}")
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, signal.SIGKILL)
+                world.pause(0.01, 0.05)
+            world.pause(0.5, 1)
+
+
+def runaway(world: World) -> None:
+    """A script writes, and then loops for up to 7 s. SCRIPT KILL on any node ends it."""
+
+    def send() -> None:
+        words = [word.decode() for word in RUNAWAY]
+        if (
+            world.ask(world.shuffled(world.members)[0], *words, timeout_s=PATIENCE_S, what="a runaway")
+            == "OK"
+        ):
+            world.anomaly("a script that never ends has replied without an error")
+
+    script = threading.Thread(target=send, daemon=True)
+    script.start()
+    script.join(world.rng.choice((0, 0.3, 1, 7)))
+    while script.is_alive():
+        world.ask(world.shuffled(world.members)[0], "SCRIPT", "KILL")
+        script.join(0.3)
+
+
 FAULTS: Final[tuple[Fault, ...]] = (
     *(kill, kill, terminate, stop_and_go, stop_and_go),
     *(hand_over, flush, lost_disk, flipped_bit, grow_and_shrink, move, starve, little_room, restart_all),
     *(part, part, flicker, clock_jump),
     *(slow_disk, slow_disk, broken_disk, full_disk),
+    *(kill_workers, kill_workers, runaway),
 )
 """Frequent faults are there several times."""
 

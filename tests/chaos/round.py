@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from tests.chaos import check, faults, job_queue
+from tests.chaos import check, faults, job_queue, ledger
 from tests.chaos.clients import TOTAL, Record
 from tests.chaos.crowd import Crowd
 from tests.chaos.results import Check, Latencies, Round
@@ -81,6 +81,8 @@ def load(world: World) -> None:
         pipeline.execute()
     with check.asking(world.serving()[0]) as ask:
         job_queue.run_earlier_jobs(ask, world.plan.earlier_jobs)
+        if world.plan.older is None:
+            ask(b"CONFIG", b"SET", b"long-command-timeout", b"%d" % ledger.TIME_LIMIT_MS)
 
 
 def hurt(world: World, seed: int, seconds: float) -> None:
@@ -92,6 +94,8 @@ def hurt(world: World, seed: int, seconds: float) -> None:
         draw = random.Random(100 * seed + number)
         while not world.over.wait(draw.uniform(REST_S, 1.3 * REST_S) if many == 1 else draw.random() / 2):
             fault = draw.choice(chosen)
+            if draw.random() < 0.4:
+                world.await_long_command()
             try:
                 with world.fault(fault.__name__):
                     fault(world)
@@ -176,6 +180,8 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
     codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())
     print(f"  {codes}; {len(judged)} keys, {undecided} undecided; {most >> 20} MiB")
     print(f"  {crowd.jobs_delivered} jobs of the queue; row caches evicted {evicted_kib} KiB")
+    outcomes = ", ".join(f"{count} {outcome}" for outcome, count in sorted(crowd.ledger.outcomes.items()))
+    print(f"  long commands: {outcomes}")
     for said, count in sorted(world.said.items()):
         if not said.endswith(": OK"):
             print(f"  said {count} times: {said}")

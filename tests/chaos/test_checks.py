@@ -6,6 +6,7 @@ import pytest
 
 from tests.chaos.check import divergences, ugly_lines
 from tests.chaos.job_queue import WAITING, WORKING, JobQueue, text_of
+from tests.chaos.ledger import KEYS, Ledger, audit, booking
 from tests.chaos.listeners import News
 from tests.chaos.workers import GROUP, MOVED, POPPED, STREAM, Jobs, production
 from tests.simulation.client import as_sent
@@ -110,6 +111,49 @@ def test_each_mistake_of_the_job_queue_is_found(
     for name, job in known.items():
         getattr(queue, name).append(job)
     assert "".join(queue.check(office.run)) == said
+
+
+@pytest.fixture
+def ledger(office: Office) -> Ledger:
+    """Two bookings were acknowledged, with a read after each. A third has an unknown outcome."""
+    made = Ledger()
+    made.sent = [(1,), (2,), (3,)]
+    for number in (1, 2):
+        made.booked(number, office.run(*booking(number, 0)))
+        made.audited(made.length, office.run(*audit(0)))
+    return made
+
+
+@pytest.mark.parametrize(
+    ("command", "said"),
+    [
+        (audit(0), ""),
+        (booking(3, 0), ""),
+        (booking(2, 0), "1 bookings executed twice: [2]"),
+        (booking(-1, 0), "1 bookings of a runaway: [-1]"),
+        ((b"RPOP", KEYS[0]), "1 bookings lost or moved: [2]"),
+        ((b"INCR", KEYS[1]), "1 reads of half a booking: [2]"),
+        ((b"HDEL", KEYS[2], b"7"), "1 reads of half a booking: [2]"),
+    ],
+)
+def test_each_mistake_in_the_ledger_is_found(
+    office: Office, ledger: Ledger, command: tuple[bytes, ...], said: str
+) -> None:
+    office.run(*command)
+    assert "".join(ledger.check(office.run)[:1]) == said
+
+
+def test_a_dropped_booking_half_a_transaction_and_a_stale_read_are_found(
+    office: Office, ledger: Ledger
+) -> None:
+    ledger.refused.append(1)
+    ledger.sent.append((2, 4))
+    ledger.audited(3, office.run(*audit(0)))
+    assert ledger.check(office.run) == [
+        "1 bookings refused but there: [1]",
+        "1 transactions in part: [(2, 4)]",
+        "1 reads of an old state: [2]",
+    ]
 
 
 def test_a_node_that_differed_is_found_unless_a_fault_damaged_it() -> None:

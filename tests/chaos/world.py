@@ -24,6 +24,7 @@ from tests.integration.clocks import clock_from, set_clock
 from tests.integration.cluster import REPOSITORY, Cluster, NodeProcess, Settings
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
+from tests.integration.processes import workers
 
 CUT_SOON: Final = {"compact_entries": 200, "keep_entries": 20}
 BALLAST_KEY: Final = b"ballast:%d"
@@ -33,6 +34,7 @@ ROW_CACHE_BYTES: Final = (64 << 10, 128 << 10, 512 << 10)
 """Each node has one of these sizes, so that nodes evict different rows."""
 COMPARE_S: Final = 20
 ASK_S: Final = 20.0
+WORKER_S: Final = 2.0
 REPAIR_S: Final = 10.0
 START_S: Final = 30.0
 END_S: Final = 20.0
@@ -70,6 +72,8 @@ class World:
         self.faults: Final[list[Fault]] = []
         self.said: Final[Counter[str]] = Counter()  # What administrators were told.
         self.over: Final = threading.Event()
+        self.long_command_wanted: Final = threading.Event()
+        """Makes a client send its next long command now."""
         draw = self.rng
         self.proxy: Final = Proxy(seed) if draw.random() < 0.7 else None
         raft: dict[str, int | str] = dict(CUT_SOON) if draw.random() < 0.6 else {}
@@ -171,6 +175,18 @@ class World:
         """Return for how long nobody has been hurting anything."""
         return 0.0 if self._faults else time.monotonic() - self._well_since_s
 
+    @contextmanager
+    def holding_up(self) -> Iterator[None]:
+        """Excuse that clients wait meanwhile."""
+        with self._lock:
+            self._faults += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._well_since_s = time.monotonic()
+                self._faults -= 1
+
     # For faults.
 
     @contextmanager
@@ -178,17 +194,25 @@ class World:
         """Something is not well meanwhile."""
         began_s = time.monotonic()
         self.note(f"{name} ...")
-        with self._lock:
-            self._faults += 1
-            self.last_fault = name
         try:
-            yield
+            with self.holding_up():
+                self.last_fault = name
+                yield
         finally:
-            with self._lock:
-                self._well_since_s = time.monotonic()
-                self._faults -= 1
-            self.faults.append(Fault(name, began_s, self._well_since_s))
-            self.note(f"{name} is over after {self._well_since_s - began_s:.1f} s")
+            ended_s = time.monotonic()
+            self.faults.append(Fault(name, began_s, ended_s))
+            self.note(f"{name} is over after {ended_s - began_s:.1f} s")
+
+    def await_long_command(self) -> None:
+        """Ask for a long command, and wait until a worker has run for a moment. None may come."""
+        self.long_command_wanted.set()
+        ending_s = time.monotonic() + WORKER_S
+        while not self._has_worker() and time.monotonic() < ending_s and not self.over.wait(0.005):
+            pass
+        self.pause(0, self.rng.choice((0.01, 0.1)))
+
+    def _has_worker(self) -> bool:
+        return any(node.process and node.alive and workers(node.process.pid) for node in self.serving())
 
     @contextmanager
     def claim(self, this: int | None = None, *, leader: bool = False, count: int = 1) -> Iterator[list[int]]:
@@ -297,8 +321,11 @@ class World:
         self.ids[number] = status["node_id"]
         return status
 
-    def ask(self, number: int, *words: object, timeout_s: float = ASK_S) -> str:
-        """Give an administrator's command to a node; return what it said, an error's text included."""
+    def ask(self, number: int, *words: object, timeout_s: float = ASK_S, what: str = "") -> str:
+        """Give an administrator's command to a node; return what it said, an error's text included.
+
+        `what` names the command in the summary, in place of its first words.
+        """
         try:
             connection = Connection(self.cluster.nodes[number].client_port, timeout_s)
             try:
@@ -309,7 +336,7 @@ class World:
         except OSError as error:
             return f"({type(error).__name__})"
         text = str(reply) if isinstance(reply, hiredis.ReplyError) else "OK"
-        self.said[f"{words[0]} {words[1] if len(words) > 1 else ''}: {text}"] += 1
+        self.said[f"{what or ' '.join(map(str, words[:2]))}: {text}"] += 1
         return text
 
     def shuffled(self, numbers: set[int]) -> list[int]:
