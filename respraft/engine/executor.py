@@ -502,7 +502,7 @@ class Executor:
                 found, missing = lookups.found, lookups.missing
                 position = self._call_next(calls, position, count, Caller.CLIENT, outcomes)
         except Unfinished as unfinished:
-            outcomes.append(ContinueLater(unfinished.command))
+            outcomes.append(ContinueLater(unfinished.command_of(self.resolver.user)))
         except NeedsWorker:
             lookups.found, lookups.missing = found, missing  # The worker counts its keys.
             outcomes.append(TooLong())

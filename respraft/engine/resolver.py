@@ -13,6 +13,7 @@ from respraft.engine.batch import Calls
 from respraft.engine.context import Context
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.disk_full import NO_ROOM, adds_data
+from respraft.engine.sliced_reads import ResumedAs
 from respraft.keyspace.system_tables import SystemTable
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError, unknown_command, wrong_arity
@@ -63,7 +64,8 @@ class Resolver:
                     default if is_checked or (checks_reads and definition.kind is Kind.READ) else None
                 )
                 continue
-            name, rows[position] = rows[position][1], rows[position][2:]
+            row = rows[position]
+            name, rows[position] = row[1], row.resumed if isinstance(row, ResumedAs) else row[2:]
             user = self.users[name]
             is_deleted = user is None and name != DEFAULT
             definitions[position] = _OF_DELETED_USER if is_deleted else self.definition(rows[position])

@@ -10,6 +10,8 @@ Nested commands and the reads in a log entry are not sliced, because the state m
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from respraft.engine.acl import User
+from respraft.engine.acl_users import AS, DEFAULT
 from respraft.engine.charges import spend_on_elements
 from respraft.engine.context import Context
 from respraft.engine.definition import Args
@@ -57,6 +59,16 @@ class _Resumed(list[bytes]):
         self.progress: _Progress | None = progress
 
 
+class ResumedAs(list[bytes]):
+    """An unfinished read with `AS user` in front. The rules say whether a later slice may be long."""
+
+    __slots__ = ("resumed",)
+
+    def __init__(self, user: bytes, resumed: Args) -> None:
+        super().__init__([AS, user, *resumed])
+        self.resumed = resumed
+
+
 class Unfinished(Exception):
     """A read needs more turns. Command functions let it pass."""
 
@@ -64,6 +76,10 @@ class Unfinished(Exception):
         super().__init__()
         self.command: Args = _Resumed(args, progress)
         """Continues the read."""
+
+    def command_of(self, user: User | None) -> Args:
+        """Return what continues the read of a user. None: it has no rules to check."""
+        return self.command if user is None or user.name == DEFAULT else ResumedAs(user.name, self.command)
 
 
 def read_all(

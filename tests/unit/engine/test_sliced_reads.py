@@ -15,7 +15,8 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import KeysRead
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.columns import UNIFORM_MIN
-from respraft.replica.state_machine import ContinueLater
+from respraft.replica.state_machine import ContinueLater, InWorker
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Pairs, Reply, encode, encode_all
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -186,3 +187,20 @@ def test_a_read_whose_last_outcome_was_dropped_begins_anew(machine: KeyspaceMach
     write(machine, *[[b"SET", b"{tag}" + number, b"v"] for number in NUMBERS[:150]])
     commands = [[b"CLUSTER", b"COUNTKEYSINSLOT", b"%d" % slot_of(b"tag")]]
     assert [turn(machine, commands) for _ in range(4)] == [[], [150], [], [150]]
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(("rule", "outcome"), [(b"+@long", InWorker), (b"-@long", ReplyError)])
+def test_the_acl_rule_for_long_commands_holds_for_later_slices(
+    machine: KeyspaceMachine, monkeypatch: pytest.MonkeyPatch, rule: bytes, outcome: type
+) -> None:
+    machine.use_level(3)
+    write(machine, *[[b"SET", b"{tag}%d" % number, b"v"] for number in range(900)])
+    for name in [name for name in vars(budget) if name.endswith(("READ_WORK_MAX", "TRY_WORK_MAX"))]:
+        monkeypatch.setattr(budget, name, 800)
+    write(machine, [b"ACL", b"SETUSER", b"u", b"on ~* &* +@all", rule])
+    commands = [[b"AS", b"u", b"CLUSTER", b"GETKEYSINSLOT", b"%d" % slot_of(b"tag"), b"1000"]]
+    assert not turn(machine, commands)
+    while not (replies := turn(machine, commands)):
+        pass
+    assert isinstance(replies[0], outcome)
