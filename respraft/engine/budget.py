@@ -95,6 +95,9 @@ ENTRY_READ_WORK_MAX: Final = 20 * WRITE_WORK_MAX
 """What the scripts among these reads may compute, in elements: 4 s on one node at worst. A batch of 4,096
 scripts may spend 5,000 instructions on each."""
 
+MOVABLE_SCRIPT_WEIGHT: Final = 20
+"""Scripts that may be long count so many times there, because the later ones can run in a worker: 0.2 s."""
+
 SPARE_READ_BYTES: Final = 256 << 10
 """When the reads of an entry have used up their budget, those of each further client may look at so many
 bytes. All of them together may look at `ENTRY_READ_BYTES_MAX` once more."""
@@ -261,7 +264,8 @@ class Budget:
         built = max(self._reply_bytes, rows.used)
         self._entry_read_bytes -= looked_at
         self._entry_reply_bytes -= built
-        self._entry_script_work -= self._script_work
+        weight = MOVABLE_SCRIPT_WEIGHT if self.may_be_long and not self._reads_are_spare else 1
+        self._entry_script_work -= weight * self._script_work
         size = max(looked_at, built)
         if self._reads_are_spare:  # A read that needs a worker has not done all that it was charged for.
             spent = SPARE_READ_BYTES if self.needs_worker else size

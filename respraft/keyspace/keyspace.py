@@ -54,6 +54,10 @@ BUFFERED_WHILE_BUSY: Final = 1.25
 until the store is free.
 """
 
+COPIED_BYTES_MAX: Final = 4 << 20
+"""When a long read has copied more changes than this, they go to the store soon. Otherwise each further long
+read would copy them again, and keep its copy while it waits for a worker."""
+
 CACHE_BYTES_MAX: Final = 32 << 20
 """Memory for rows that were read from the store: 100,000 keys of 100 bytes."""
 
@@ -309,6 +313,7 @@ class Keyspace:
                 cleared += _collections_of(database)
         parts = [(rows.prefix, rows.copy_changes()) for rows in self._tally.changed]
         store, size = self._store, self._tally.changed_bytes
+        self._due = self._due or size > COPIED_BYTES_MAX
         return lambda: _step(store, besides, parts, cleared, [], [], size, [])
 
     def digest(self) -> bytes:

@@ -18,7 +18,7 @@ from tests.integration.ports import LOOPBACK
 from tests.integration.wire import Connection
 
 ELEMENTS = 300_000
-SPIN = "for i = 1, 1e7 do end "
+SPIN = "for i = 1, 2e6 do end "
 """More instructions than a script may run on the event loop."""
 
 

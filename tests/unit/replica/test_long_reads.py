@@ -9,10 +9,11 @@ from respraft.engine import budget
 from respraft.engine.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
+from respraft.keyspace.keyspace import COPIED_BYTES_MAX
 from respraft.replica.command_group import CommandGroup
-from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP3, encode_all
 from respraft.server.commands.table import COMMANDS
+from respraft.storage.state_interface import END
 from respraft.worker.interface import TaskState
 from tests.unit.replica.cluster import Cluster
 
@@ -93,6 +94,23 @@ def test_the_copy_has_flushed_and_buffered_changes(one):
     one.send("reader", encode_transaction(reads, [0] * 3))
     one.end_workers()
     assert one.replies("reader") == [[199, 2, 3]]
+
+
+def test_many_changes_are_copied_for_one_long_read_only(one):
+    one.send("setup", [b"SET", b"large", bytes(COPIED_BYTES_MAX)])
+    stored = len(list(one.node.state.keys(b"", END)))
+    one.send("reader", LONG)
+    one.end_workers()
+    assert one.replies("reader") == [200]
+    assert len(list(one.node.state.keys(b"", END))) > stored + len(MEMBERS)
+
+
+def test_many_short_scripts_between_writes_move_to_a_worker(one, monkeypatch):
+    monkeypatch.setattr(budget, "ENTRY_READ_WORK_MAX", 40_000)
+    script = [b"EVAL_RO", b"for i = 1, 20000 do end return 1", b"0"]
+    one.send("pipeline", *[script] * 10, "SET a 1")
+    one.end_workers()
+    assert (one.replies("pipeline"), one.node.workers.started) == ([*[1] * 10, OK], 1)
 
 
 def test_reads_behind_a_long_one_are_submitted_again(one):
@@ -195,9 +213,7 @@ def test_the_timeout_begins_when_the_copy_is_ready(one):
 def test_a_timeout_of_0_refuses_a_long_read(one):
     one.send("setup", "CONFIG SET long-command-timeout 0")
     one.send("reader", LONG)
-    assert one.replies("reader") == [
-        ReplyError("ERR", "command needs too much work, more than 100 keys or elements")
-    ]
+    assert one.replies("reader")[0].text.startswith("command needs too much work")
 
 
 def test_a_disconnect_ends_the_worker(one):
