@@ -19,7 +19,16 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.raft.message import KIND_CONFIGURATION, Entry
 from respraft.replica.applier import META_APPLIED, decode_applied
-from respraft.replica.payload import EMPTY, UnknownPayload, has_commands, parse_commands, read_header
+from respraft.replica.payload import (
+    EMPTY,
+    KIND_LONG,
+    PACKED_BYTES_MAX,
+    Body,
+    UnknownPayload,
+    has_commands,
+    parse_commands,
+    read_header,
+)
 from respraft.replica.state_machine import META_PREFIX, Command
 from respraft.resp.quoting import quote
 from respraft.storage.directory import new_file
@@ -80,8 +89,10 @@ def skip(config: Config, index: int, term: int) -> str:
         poison = _look(config, log, index, term)
         with new_file(path) as file:
             file.writelines(f"{line}\n".encode("ascii") for line in poison.lines)
-        _, session, sequence = read_header(poison.entry.payload)
-        log.replace_payload(index, EMPTY.payload(session, sequence))
+        kind, session, sequence = read_header(poison.entry.payload)
+        # A long entry stays one, because that decides whether the batches up to its verdict run.
+        body = Body([[b"DBSIZE"]], (), PACKED_BYTES_MAX) if kind == KIND_LONG else EMPTY
+        log.replace_payload(index, body.payload(session, sequence, kind))
     return (
         f"This node skips entry {index}. The commands are saved in {path}, in the form that redis-cli "
         "reads.\nNext: run the same command on every other member, and start the nodes only after that. A "

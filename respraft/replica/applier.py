@@ -21,6 +21,7 @@ from respraft.replica.payload import (
     COMPARE_PAYLOAD,
     KIND_LEVEL,
     KIND_OPEN,
+    KIND_VERDICT,
     has_commands,
     parse_commands,
     parse_header,
@@ -53,6 +54,7 @@ META_CONFIGURATION: Final = b"configuration"
 META_LEVEL: Final = b"level"
 META_FINGERPRINT: Final = b"fingerprint"
 META_UNEXECUTED: Final = b"unexecuted"
+META_LONG: Final = b"long"
 
 _Decoded: TypeAlias = tuple[bytes, tuple[Sequence[Command], list[int]]]
 """A payload and the result of `parse_commands`."""
@@ -120,7 +122,8 @@ class Applier:
         machine.use_level(self.level)
         self.fingerprints.load(machine.meta(META_FINGERPRINT), self.index)
         self.unexecuted_index: Index = int(machine.meta(META_UNEXECUTED) or 0)
-        """The last batch whose first write has not run, because it was too long or was dropped; 0: none."""
+        """The last batch whose first write has not run, because of a long write; 0: none."""
+        self._long_index: Index = int(machine.meta(META_LONG) or 0)  # It is applied, but not its verdict.
         configuration = machine.meta(META_CONFIGURATION)
         self.configuration = Configuration.decode(configuration) if configuration else None
         self._old_configuration = is_first_release_configuration(configuration)
@@ -164,7 +167,7 @@ class Applier:
         assert entries[0].index == self.index + 1, "entries are applied without a gap"
         answers: list[Answer] = []
         meta: dict[bytes, bytes] = {}
-        level, unexecuted = self.level, self.unexecuted_index
+        level, unexecuted, long_index = self.level, self.unexecuted_index, self._long_index
         activity = self.machine.activity
         try:
             for entry in entries:
@@ -194,6 +197,8 @@ class Applier:
             meta[META_LEVEL] = b"%d" % self.level
         if self.unexecuted_index > unexecuted:
             meta[META_UNEXECUTED] = b"%d" % self.unexecuted_index
+        if self._long_index != long_index:
+            meta[META_LONG] = b"%d" % self._long_index
         if at_level(self.level).fingerprints:
             meta[META_FINGERPRINT] = self.fingerprints.encode()
         effects = self.machine.commit(meta)
@@ -204,6 +209,8 @@ class Applier:
         kind, first, second = parse_header(entry.payload)
         if has_commands(kind):
             return self._apply_batch(entry, first, second, now_ms, samples)
+        if kind == KIND_VERDICT and first == self._long_index:
+            self._long_index = 0
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
             if at_level(first).fingerprints and not at_level(self.level).fingerprints:
@@ -227,6 +234,12 @@ class Applier:
             counters.batches_skipped += 1
             if own:
                 self._proposer.skipped()
+            return []
+        if self._long_index:  # It lies between a long entry and its verdict (`gate.py`).
+            self.unexecuted_index = entry.index
+            if own:
+                self._proposer.take_back(sequence)
+                self._proposer.applied(sequence, now_ms)
             return []
         if decoded is not None and decoded[0] is entry.payload:
             commands, databases = decoded[1]
@@ -287,10 +300,10 @@ class Applier:
 
     # A long entry. `Gate` calls these methods in place of `apply`.
 
-    def is_next(self, entry: Entry) -> bool:
-        """Tell whether a batch is the next one of its session. Otherwise `apply` skips it."""
+    def runs(self, entry: Entry) -> bool:
+        """Tell whether the commands of the next entry run. Otherwise `apply` skips them."""
         _, session, sequence = parse_header(entry.payload)
-        return self.sessions.is_next(session, sequence)
+        return not self._long_index and self.sessions.is_next(session, sequence)
 
     def long_write(self, entry: Entry) -> LongWrite:
         """Return the write of a long entry, which is the next one to apply."""
@@ -303,6 +316,7 @@ class Applier:
         meta = {
             META_APPLIED: encode_applied(entry.index, entry.term, entry.time_ms),
             META_SESSIONS: sessions.encode(),
+            META_LONG: b"%d" % entry.index,
         }
         return LongWrite(
             entry.index,
@@ -330,6 +344,7 @@ class Applier:
     def _end_long(self, entry: Entry, reply: Reply, now_ms: float) -> list[Answer]:
         _, session, sequence = parse_header(entry.payload)
         self.sessions.advance(session, sequence)
+        self._long_index = entry.index
         self.fingerprints.entry_applied()
         self.index, self.term, self.log_time_ms = entry.index, entry.term, entry.time_ms
         self._counters.commands_applied += 1

@@ -148,6 +148,14 @@ class Batch:
         self._body = EMPTY
         return answers
 
+    def move_groups(self) -> "Batch":
+        """Return a new batch with all groups. This one keeps its sequence, and is empty from now on."""
+        moved = Batch(self.created_ms)
+        for group in self.groups:
+            moved.add(group)
+        self.groups, self.bytes_total, self._body = [], 0, EMPTY
+        return moved
+
     def lose_replies(self, *, has_begun: bool) -> tuple[list[Answer], list[CommandGroup]]:
         """Handle a batch that another node applied, so that its replies are not known here.
 

@@ -8,6 +8,9 @@ verdict in the log counts. A new leader that finds none decides by its own worke
 entry, or a later one, before the verdict is committed. Then a node installs the changes of its own worker, or
 ends the worker. So its state never has a part of the write.
 
+Batches between a long entry and its verdict use up their sequences, but their commands do not run. Their
+proposers take them back as soon as they are committed. So no write of unknown outcome waits behind the gate.
+
 Reads go on. If a read's barrier lies before the verdict, then no node had applied the long entry when the
 read arrived. So the state in front of the gate is a linearizable answer (`readable_index`).
 
@@ -26,7 +29,9 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.command_group import Client
 from respraft.replica.message import WorkerReport
-from respraft.replica.payload import KIND_VERDICT, UnknownPayload, read_header, verdict_payload
+from respraft.replica.payload import KIND_VERDICT, UnknownPayload, has_commands, read_header, verdict_payload
+from respraft.replica.proposer import Proposer
+from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import Effect, LongRun, LongWrite, Verdict
 from respraft.replica.status import LongWriteStatus, ReplicaCounters, ReplicaMessage
 from respraft.worker.interface import TaskState
@@ -53,11 +58,12 @@ _log: Final = logging.getLogger("respraft.replica")
 class _Wait:
     """What a node knows about the long entry in front of which it waits."""
 
-    def __init__(self, entry: Entry, write: LongWrite, now_ms: float) -> None:
+    def __init__(self, entry: Entry, write: LongWrite, sessions: SessionTable, now_ms: float) -> None:
         self.entry = entry
         self.write = write
         self.since_ms = now_ms
         self.scanned: Index = entry.index  # No committed entry up to here is its verdict.
+        self.sessions = sessions  # With the batches up to there.
         self.verdict: Verdict | None = None
         self.run: LongRun | None = None
         self.attempts = 0
@@ -76,6 +82,7 @@ class Gate:
         *,
         core: RaftNode,
         applier: Applier,
+        proposer: Proposer,
         client: ClientConfig,
         send: Callable[[NodeId, ReplicaMessage], None],
         counters: ReplicaCounters,
@@ -85,12 +92,14 @@ class Gate:
         Args:
             core: Has the log, and appends verdicts if this node leads.
             applier: Starts workers, and applies the long entry.
+            proposer: Takes back its batches that lie behind the long entry.
             client: How long a client waits for the outcome of `kill`.
             send: Sends a message to another node.
             counters: Increased here.
         """
         self._core = core
         self._applier = applier
+        self._proposer = proposer
         self._client = client
         self._send = send
         self._counters = counters
@@ -101,6 +110,11 @@ class Gate:
     def is_closed(self) -> bool:
         """Whether the next entry is a long one, which has no verdict or no result yet."""
         return self._wait is not None
+
+    @property
+    def awaits_verdict(self) -> bool:
+        """Whether the gate is closed, and the committed log has no verdict yet."""
+        return self._wait is not None and self._wait.verdict is None
 
     @property
     def readable_index(self) -> Index:
@@ -126,7 +140,9 @@ class Gate:
     def close(self, entry: Entry, now_ms: float) -> None:
         """Wait in front of a long entry. It is committed, and all earlier entries are applied."""
         assert self._wait is None, "no entry is handed out while the gate is closed"
-        self._wait = _Wait(entry, self._applier.long_write(entry), now_ms)
+        sessions = self._applier.sessions.copy()
+        sessions.advance(*read_header(entry.payload)[1:])
+        self._wait = _Wait(entry, self._applier.long_write(entry), sessions, now_ms)
 
     def abandon(self) -> None:
         """End the worker and open the gate, because the state is replaced or the node stops."""
@@ -206,6 +222,14 @@ class Gate:
                 if wait.verdict is not None:
                     break
                 wait.scanned = entry.index
+                self._take_back(wait, entry)
+
+    def _take_back(self, wait: _Wait, entry: Entry) -> None:
+        """Tell the proposer if an entry in front of the verdict uses up one of its sequences."""
+        if entry.kind == KIND_NORMAL and entry.payload and has_commands(entry.payload[0]):
+            _, session, sequence = read_header(entry.payload)
+            if wait.sessions.advance(session, sequence) and session == self._proposer.session:
+                self._proposer.take_back(sequence)
 
     def _answer_killers(self, wait: _Wait, now_ms: float) -> None:
         if wait.verdict is not None:

@@ -15,9 +15,11 @@ Commands are collected in batches. A batch goes through these states:
 * All outstanding batches are sent again to a new leader, when the link to the leader comes back, and when a
   batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
   an election timeout, it is asked.
-* A long write has a batch of its own. Behind it, and while this node waits in front of any long entry, no
-  batch gets a sequence. So these batches can still be refused as not executed. Outstanding batches do not
-  time out meanwhile, as long as there is a leader.
+* A long write has a batch of its own. It leaves after the other waiting batches. Behind it, and until any
+long
+  entry has its verdict, no batch gets a sequence, and those that have got behind the entry are taken back. So
+  they can still be refused as not executed. Outstanding batches do not time out in front of a long entry, as
+  long as there is a leader.
 
 The leader may be this node. `Forwarding` knows where the payloads go.
 """
@@ -45,6 +47,9 @@ batches would not make a client faster, because it waits for one at a time.
 PARKED_SLICE_MS: Final = 50.0
 """While no batch can leave, a new batch begins after this time. So commands are refused when their time is
 over, and not much later."""
+
+LONG_PAUSE_MS: Final = 50.0
+"""After a long entry, the next long write waits so long. So the waiting writes of all nodes come first."""
 
 Deliver = Callable[[int, list[bytes]], None]
 """Sends payloads of a session to the leader, in order. Session 0: a session is being opened."""
@@ -84,7 +89,8 @@ class Proposer:
         self._given_up: list[Answer] = []  # For clients of batches that the leader cannot read.
         self.holding = False  # The open batch could leave, and waits for more commands (`group_commit.py`).
         self.gate_is_closed = False  # This node waits in front of a long entry (`gate.py`).
-        self._gated_ms = -math.inf  # When it last did so, and had a leader.
+        self.awaits_verdict = False  # It knows no verdict of that entry yet.
+        self._gated_ms = -math.inf  # When the gate was last closed, and there was a leader.
         self._bytes = 0  # The size of open, waiting and outstanding batches.
 
     @property
@@ -129,7 +135,7 @@ class Proposer:
 
     def long_writes(self) -> list[Command]:
         """Return the writes that need a long entry, and are not applied."""
-        batches = (*self._outstanding, *self._waiting, self._open)
+        batches = (*self._outstanding, *self._waiting)
         return [batch.groups[0].writes[0] for batch in batches if batch.is_long]
 
     def submit(self, group: CommandGroup, now_ms: float) -> Refusal | None:
@@ -166,12 +172,13 @@ class Proposer:
     def _add(self, group: CommandGroup, now_ms: float) -> None:
         size = group.request_bytes
         batch = self._open
-        if not batch.groups:
+        if group.is_long:
+            batch = Batch(now_ms)
+            self._waiting.append(batch)
+        elif not batch.groups:
             batch.created_ms = now_ms
         elif (
-            group.is_long
-            or batch.is_long
-            or batch.writes_total + len(group.writes) > self._raft.batch_commands_max
+            batch.writes_total + len(group.writes) > self._raft.batch_commands_max
             or batch.bytes_total + size > self._raft.batch_bytes_max
         ):
             self._waiting.append(batch)
@@ -291,6 +298,13 @@ class Proposer:
         self.holding = gathered > 0 and self._gathering.lacks(gathered)
         return batch
 
+    def take_back(self, sequence: int) -> None:
+        """Let the groups of an outstanding batch wait for a new sequence, because its entry runs nothing."""
+        batch = self._outstanding[sequence - self._applied - 1]
+        if batch.groups:
+            earlier = sum([each.created_ms <= batch.created_ms for each in self._waiting])
+            self._waiting.insert(earlier, batch.move_groups())
+
     def installed(
         self, session: Session | None, now_ms: float, *, all_begun: bool
     ) -> tuple[list[Answer], list[CommandGroup]]:
@@ -386,7 +400,7 @@ class Proposer:
 
     @property
     def _is_behind_long(self) -> bool:
-        return self.gate_is_closed or (bool(self._outstanding) and self._outstanding[-1].is_long)
+        return self.awaits_verdict or (bool(self._outstanding) and self._outstanding[-1].is_long)
 
     def _slice(self, now_ms: float) -> None:
         if self._open.groups and now_ms - self._open.created_ms >= PARKED_SLICE_MS:
@@ -431,11 +445,22 @@ class Proposer:
                     self.holding = True
                     return
                 self._close_open(now_ms)
-            batch = self._waiting.popleft()
+            batch = self._before_long(now_ms) if self._waiting[0].is_long else self._waiting[0]
+            if batch is None:
+                return
+            self._waiting.remove(batch)
             self._outstanding.append(batch)
             batch.sequence = self._applied + len(self._outstanding)
             batch.handed_ms = now_ms
             yield batch
+
+    def _before_long(self, now_ms: float) -> Batch | None:
+        """Return the next batch to leave if the first waiting one is long: any other batch comes first."""
+        self._close_open(now_ms)
+        for batch in self._waiting:
+            if not batch.is_long:
+                return batch
+        return None if self.gate_is_closed or now_ms - self._gated_ms < LONG_PAUSE_MS else self._waiting[0]
 
     def _give_up_outstanding(self, now_ms: float) -> Iterator[Answer]:
         limit = now_ms - self._client.request_timeout_ms

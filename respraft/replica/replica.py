@@ -149,7 +149,12 @@ class Replica:
             config=config.raft, core=core, machine=machine, applier=self._applier, counters=self.counters
         )
         self.gate = Gate(
-            core=core, applier=self._applier, client=config.client, send=self._send, counters=self.counters
+            core=core,
+            applier=self._applier,
+            proposer=self._proposer,
+            client=config.client,
+            send=self._send,
+            counters=self.counters,
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
@@ -392,6 +397,7 @@ class Replica:
         self._forwarding.release()
         self.gate.advance(self._now_ms)
         is_gated = self._proposer.gate_is_closed = self.gate.is_closed
+        self._proposer.awaits_verdict = self.gate.awaits_verdict
         if core.transfer is None:
             self._proposer.flush(core.leader, core.term, self._now_ms)
         self._reads.ask(self._now_ms)
@@ -555,7 +561,7 @@ class Replica:
         applier = self._applier
         session = self._proposer.session
         count = _before_long(entries)
-        if not count and applier.is_next(entries[0]):
+        if not count and applier.runs(entries[0]):
             self.gate.close(entries[0], self._now_ms)
         else:
             answers, self._effects = applier.apply(entries[: count or 1], self._now_ms, self.samples)

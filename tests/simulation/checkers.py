@@ -26,7 +26,15 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import HardState, LogWrite, Role
 from respraft.replica.compaction import ENTRY_BYTES
-from respraft.replica.payload import KIND_OPEN, has_commands, parse_commands, parse_header, size_of
+from respraft.replica.payload import (
+    KIND_LONG,
+    KIND_OPEN,
+    KIND_VERDICT,
+    has_commands,
+    parse_commands,
+    parse_header,
+    size_of,
+)
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.replica.status import ReplicaMessage
 from tests.simulation.client import STRINGS_DATABASES, Group, Outcome
@@ -512,6 +520,7 @@ class ExactlyOnce:
         self._increments: dict[bytes, set[Reply]] = {}  # Replies, by counter.
         self.counts: dict[bytes, int] = {}  # Number of applied increments, by counter.
         self._batches: dict[Index, bytes] = {}  # Those that must run, and that no node has applied yet.
+        self._long_index: Index = 0  # A long entry whose verdict has not come. No batch runs until then.
 
     def committed(self, entry: Entry) -> None:
         """The next entry is committed."""
@@ -526,13 +535,19 @@ class ExactlyOnce:
             number, nonce, sequence = self._sessions.get(self._nodes.get(first, NOBODY), (0, 0, 0))
             if number == first and second == sequence + 1:
                 self._sessions[self._nodes[first]] = (number, nonce, second)
-                self._batches[entry.index] = entry.payload
+                if not self._long_index:
+                    self._batches[entry.index] = entry.payload
+                    self._long_index = entry.index if kind == KIND_LONG else 0
+        elif kind == KIND_VERDICT and first == self._long_index:
+            self._long_index = 0
 
     def executed(self, index: Index, count: int | None) -> None:
         """The first node has applied an entry. If it ends after `count` commands, the others come again."""
         if index in self._batches:
             commands, databases = parse_commands(self._batches.pop(index))
             self._batch(list(commands)[:count], databases)
+        else:
+            assert not count, f"entry {index} must be skipped, but {count} commands have run"
 
     def configured(self, configuration: Configuration) -> None:
         """The members change. Later entries of other nodes are not applied."""

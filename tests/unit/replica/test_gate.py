@@ -65,15 +65,33 @@ def test_other_writes_wait_and_are_refused_as_not_executed(cluster):
     assert (follower.replies("long"), follower.replies("late")) == ([2], [3])
 
 
-def test_a_write_that_is_in_the_log_behind_the_long_one_does_not_time_out(cluster):
+@pytest.mark.parametrize(("ms", "reply", "value"), [(2000, 3, b"3"), (PATIENCE_MS, Refusal.LONG_WRITE, b"2")])
+def test_a_write_that_is_in_the_log_behind_the_long_one_waits_like_any_other(cluster, ms, reply, value):
     leader, follower = cluster.leader(), cluster.followers()[0]
     cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest)
     cluster.submit(follower.id, "behind", ["INCR n"])
     begin(cluster, leader)
     cluster.lose = lambda _sent: False
-    cluster.advance(2 * PATIENCE_MS)
+    cluster.advance(ms)
+    assert leader.core.commit_index > leader.replica.status().long_write.index
     become(cluster, TaskState.DONE)
-    assert (leader.replies("long"), follower.replies("behind")) == ([2], [3])
+    assert (leader.replies("long"), follower.replies("behind")) == ([2], [reply])
+    assert values(cluster) == [value] * 3
+
+
+def test_writes_of_all_nodes_run_between_two_long_writes(cluster):
+    leader, (fast, slow) = cluster.leader(), cluster.followers()
+    cluster.submit(leader.id, "second", [LONG])
+    begin(cluster, leader)
+    cluster.advance(30)
+    for node in cluster.live():
+        cluster.submit(node.id, "short", ["INCR m"])
+    become(cluster, TaskState.DONE, leader, fast)
+    cluster.advance(FOLLOWERS_MS_MIN + 200)
+    assert leader.workers.started == 2
+    assert cluster.ask(leader.id, "GET m") == [b"3"]
+    become(cluster, TaskState.DONE, slow)
+    assert sorted(node.replies("short")[0] for node in cluster.live()) == [1, 2, 3]
 
 
 def test_the_leader_waits_for_the_workers_of_followers_but_not_for_ever(cluster):
