@@ -45,6 +45,7 @@ def calm(faults: Faults) -> Faults:
         opening_crashes=0.0,
         impatient=0.0,
         long_writes=0.0,
+        long_reads=0.0,
         long_timeout_ms=30_000,
         worker_us=min(faults.worker_us, 5_000),
         worker_failures=0.0,

@@ -13,6 +13,8 @@ from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import Any, Final, Protocol
 
+from msgspec import structs
+
 from respraft.commands.registry import KEYSPACE
 from respraft.engine.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
@@ -92,6 +94,7 @@ class Group:
         self.outcome = Outcome.WAITING
         self.asked_us = 0
         self.stale = False  # It only reads, and an older state is sufficient.
+        self.earlier: Sequence[Any] = ()  # Replies to its first commands, if the others were submitted again.
         self.reply_lost = False  # The client was told that the only write was executed.
         self.unexecuted: Sequence[int] = ()  # The places of the commands that are known not to have run.
         self.on_accounts = on_accounts
@@ -208,6 +211,13 @@ class Client:
         """The present group is answered."""
         if group.outcome is not Outcome.WAITING:
             return  # The client has closed the connection.
+        if group.earlier:
+            replies = [*group.earlier, *answer.replies]
+            answer = structs.replace(answer, count=len(group.earlier) + answer.count, replies=replies)
+        if answer.unrun:  # The last reads, behind a long one. The server submits them again, too.
+            group.earlier, node = answer.replies, self._nodes[group.node_id]
+            self._world.schedule.after(0, lambda: node.give(lambda: self._submit(node, group)))
+            return
         assert answer.count == len(group.operations), "the answer must have one result per command"
         group.unexecuted = [place for place, reply in enumerate(answer.replies) if reply is DROPPED]
         if answer.refusal in NOT_EXECUTED:
@@ -246,7 +256,7 @@ class Client:
             return
         writes: list[list[bytes]] = []
         reads: list[tuple[int, list[bytes]]] = []
-        for command in group.commands:
+        for command in group.commands[len(group.earlier) :]:
             if _writes(command):
                 writes.append(list(command))
             else:
@@ -255,8 +265,8 @@ class Client:
         refusal = node.room.submit(
             CommandGroup(group, group.database, writes, reads, size, stale=group.stale)
         )
-        if refusal is not None and group.outcome is Outcome.WAITING:
-            self._refused(group, refusal)
+        if refusal is not None:
+            self.answered(group, Answer(group, len(writes) + len(reads), (), refusal))
 
     def _refused(self, group: Group, refusal: Refusal) -> None:
         if refusal is Refusal.READ_UNCONFIRMED:

@@ -45,6 +45,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "churn": 0.0,
     "workers": 0,
     "long_writes": 0.0,
+    "long_reads": 0.0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -131,6 +132,7 @@ class Faults:
 
     # Long commands (`long_commands.py`).
     long_writes: float  # Share of entries in which a write counts as too long, whatever its work is.
+    long_reads: float  # Share of reads that count as too long.
     long_faults: float  # Share of the steps of a long write that a fault follows.
     long_timeout_ms: int
     worker_us: int  # Longest time to copy the state, and to run a job.
@@ -245,6 +247,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "long_timeout_ms": later.choice((20, 30_000, 30_000)),
         "worker_us": later.choice((5_000, 50_000, 400_000)),
         "worker_failures": later.choice((0.0, 0.1, 0.5)),
+        "long_reads": later.choice((0.0, 0.0, 0.1)),
     }
 
 

@@ -1,7 +1,7 @@
 """Long commands: simulated workers, faults at each step of the protocol, and its checks.
 
-Few simulated commands reach a limit for work. So a run also declares random writes too long. Then the
-checkers of all workloads see long writes. A job runs at once (`worker/inline.py`), but its task ends later,
+Few simulated commands reach a limit for work. So a run also declares random commands too long. Then the
+checkers of all workloads see long ones. A job runs at once (`worker/inline.py`), but its task ends later,
 or fails.
 """
 
@@ -61,6 +61,10 @@ class LongCommands:
             is_cut = writes and self._rng.random() < self._world.faults.long_writes
             self._cuts[index] = self._rng.randrange(writes) if is_cut else None
         return self._cuts[index]
+
+    def is_long_read(self) -> bool:
+        """Tell whether the next read of a node counts as too long."""
+        return self._rng.random() < self._world.faults.long_reads
 
     def appended(self, node: "SimulatedNode", entry: Entry) -> None:
         """A leader has created an entry."""

@@ -22,10 +22,11 @@ from respraft.replica.state_machine import (
 )
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Reply, encode
+from respraft.storage.state_interface import StateStore
 
 INTERNAL_ERROR: Final = b"internal error"
 
-DROPPED: Final = ReplyError("DROPPED", "the long write was not executed")
+DROPPED: Final = ReplyError("DROPPED", "the long command was not executed")
 """Takes the place of the product's errors, so that clients recognise them."""
 
 
@@ -53,9 +54,24 @@ class WatchedMachine(KeyspaceMachine):
     cut: Callable[[Index, int], int | None] = staticmethod(lambda *_: None)
     """Takes index and number of writes. Returns the position of a write that counts as too long."""
     timeout_ms: Callable[[], int] = staticmethod(lambda: 30_000)
+    is_long_read: Callable[[], bool] = staticmethod(lambda: False)
+    """Tells whether the next read counts as too long."""
     level = 1
     wanted = 0
     _batch: Batch | None = None
+    _is_probed = False  # The simulator itself reads.
+
+    def _open(self, store: StateStore) -> None:
+        super()._open(store)
+        budget = self._executor.budget
+        begin_read = budget.begin_read
+
+        def begin_any_read(**options: Any) -> None:
+            begin_read(**options)
+            if budget.may_be_long and not self._is_probed and self.is_long_read():
+                budget.spend(1 << 40)
+
+        budget.begin_read = begin_any_read
 
     def use_level(self, level: int) -> None:
         super().use_level(level)
@@ -84,7 +100,8 @@ class WatchedMachine(KeyspaceMachine):
                 outcomes.append(TooLong())
         if _ends_too_long(outcomes):
             self.watch_too_long()
-        replies = replies_of(outcomes[:-1] if _ends_too_long(outcomes) else outcomes)
+        ran = outcomes[:-1] if _ends_too_long(outcomes) else outcomes
+        replies = replies_of([None if isinstance(each, InWorker | RunLater) else each for each in ran])
         of_reads = {writes_before + place for place, (writes_before, _, _) in enumerate(reads)}
         places = [place for place in range(len(replies)) if place not in of_reads]
         texts = encoded(replies)
@@ -132,8 +149,12 @@ class WatchedMachine(KeyspaceMachine):
 
     def read_encoded(self, commands: Sequence[tuple[int, list[bytes]]], time_ms: int) -> list[bytes]:
         """Run reads at the log's time."""
+        self._is_probed = True
         replies = self.read(commands, time_ms, time_ms)
+        self._is_probed = False
         assert replies is not None, "at the log's time, reads need no log entry"
+        if replies and isinstance(replies[-1], InWorker):  # It has reached a low limit.
+            replies.pop().run.close()
         return encoded(replies)
 
     def check_tally(self) -> None:

@@ -338,6 +338,7 @@ class SimulatedNode:
         self.machine.watch_entry = lambda *entry: world.applied(self, *entry)
         self.machine.watch_long = lambda *entry: world.applied_long(self, *entry)
         self.machine.watch_too_long = lambda: world.long_commands.reached(self, Step.TOO_LONG)
+        self.machine.is_long_read = world.long_commands.is_long_read
         self.machine.cut = world.long_commands.cut
         self.machine.timeout_ms = lambda: world.faults.long_timeout_ms
         hard_state = self.log.hard_state()

@@ -84,6 +84,10 @@ class Room:
         self._node.replica.client_gone(client)
         return self._node.replica.withdraw(client)
 
+    def holds_writes(self) -> bool:
+        """See `blocking.Owner`."""
+        return self._node.replica.gate.is_closed
+
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return an error whose code names the refusal."""
         return ReplyError(refusal.name, "refused")

@@ -29,6 +29,7 @@ from respraft.config import (
     NodeConfig,
     PeerConfig,
 )
+from respraft.engine import long_reads
 from respraft.engine.effect_types import KeyEffect
 from respraft.node.replies import give
 from respraft.node.snapshots import RETRY_S, UNSURE_S
@@ -63,7 +64,7 @@ from tests.simulation.client import (
 )
 from tests.simulation.clock import NodeClock, Schedule
 from tests.simulation.long_commands import LongCommands, Step
-from tests.simulation.machine import Batch, as_sent
+from tests.simulation.machine import DROPPED, Batch, as_sent
 from tests.simulation.network import Network
 from tests.simulation.node import SimulatedNode, WatchedCore
 from tests.simulation.operator import Operator
@@ -217,7 +218,11 @@ class Simulation:
         result = Result(self.seed)
         try:
             # There are no other threads to give way to.
-            with sizes.of_a_run(self.sizes), patch.object(state_batches, "give_way", lambda: None):
+            with (
+                sizes.of_a_run(self.sizes),
+                patch.object(state_batches, "give_way", lambda: None),
+                patch.object(long_reads, "error_of", lambda *_: DROPPED),
+            ):
                 self._run()
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
@@ -479,7 +484,7 @@ class Simulation:
                 self.stale_reads.answered(
                     self.schedule.now_us, group.asked_us, index, self.faults.max_stale_ms
                 )
-            else:
+            elif not answer.is_late:  # Otherwise it is from an earlier state.
                 self.stale_reads.told(self.schedule.now_us, index)
         group.answered(answer)
 

@@ -14,7 +14,7 @@ from tests.simulation.simulation import run_seed
 def test_each_fault_at_each_step_passes_all_checks():
     faults, verdicts = set(product(Step, FAULTS)), set(Verdict)
     for seed in range(40):
-        overrides = {**LONG, "long_faults": 0.3, "long_timeout_ms": (30_000, 20)[seed % 2]}
+        overrides = {**LONG, "long_reads": 0.1, "long_faults": 0.3, "long_timeout_ms": (30_000, 20)[seed % 2]}
         result = run_seed(seed, overrides=overrides)
         assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
         faults -= result.long_faults
