@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from respraft import compat
-from respraft.lua.interpreter import COMMAND_WORK_MAX, DEFAULT_LIMITS, Interpreter, Limits
+from respraft.lua.interpreter import COMMAND_WORK_MAX, DEFAULT_LIMITS, WORKER_LIMITS, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, encode
 from tests.unit.commands.redis_server import RedisServer, reference
@@ -122,6 +122,16 @@ def test_a_normal_script_decodes_and_encodes_megabytes(library: str, kind: str) 
     script, dump, load = ROUND_TRIPS[library]
     value = LARGE[kind]()
     reply = run(Interpreter(), script, arguments=[dump(value)])
+    assert isinstance(reply, bytes)
+    assert load(reply) == value
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("library", ROUND_TRIPS)
+def test_a_worker_collects_garbage_while_it_decodes_and_encodes(library: str) -> None:
+    script, dump, load = ROUND_TRIPS[library]
+    value = LARGE["small objects"]()
+    reply = run(Interpreter(WORKER_LIMITS), script, arguments=[dump(value)])
     assert isinstance(reply, bytes)
     assert load(reply) == value
 
