@@ -116,6 +116,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
+          # With a limit for memory here, node.memory_bytes is a share of it. Otherwise it is a share of the host.
           resources:
             requests: {cpu: "1", memory: 512Mi}
           securityContext:
