@@ -151,6 +151,7 @@ class WorkerMeter:
 
     def attach(self, executor: Executor, meter: Meter) -> None:
         """Prepare the worker's executor, which has this new meter."""
+        self._shown, self._shown_bytes = [], 0  # The command may begin again.
         meter.large.elements_max, meter.large.bytes_max = self._large_max
         self._shown, self._shown_bytes = [], 0
         executor.scripting.show = self._show if self._shows else None

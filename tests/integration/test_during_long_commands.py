@@ -111,7 +111,7 @@ def test_scripts_are_killed_inside_other_commands_and_as_reads(connect: Connect)
     runner, killer, watcher = connect(1), connect(2), connect(1)
     library = "#!lua name=l\\nredis.register_function('f', function() while true do end end)"
     assert runner(f'FUNCTION LOAD "{library}"') == b"l"
-    runner.send("MULTI | SET secret 1 | RAFT.IF none 0 FCALL f 0 | EXEC")
+    runner.send("MULTI | SET secret 1 | RAFT.ONCE me 1 FCALL f 0 | EXEC")
     watcher.sees("write", "EXEC")
     assert killer("FUNCTION KILL") == b"OK"
     assert [runner.read() for _ in range(4)][-1].startswith(KILLED)

@@ -16,7 +16,7 @@ from respraft.engine.packed_effects import PACK_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.keyspace import EVICTED_AT_ONCE, Keyspace
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
-from respraft.resp.replies import OK
+from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
 
 NOON_MS: Final = 1_700_000_000_000
@@ -82,6 +82,15 @@ def test_publish_in_a_transaction_counts_the_subscribers_that_the_node_knows(
     )
     lines = (b"PUBLISH c a", b"INCR k", b"spublish c b", b"PUBLISH c c")
     assert keep(machine, transaction(*[line.split() for line in lines])).reply == [2, 1, 5, 2]
+
+
+def test_publish_is_counted_in_a_reply_that_the_worker_encodes(machine: KeyspaceMachine) -> None:
+    machine.count_receivers(lambda _kind, _channel: 7)
+    many = script("local t = {} for i = 1, 100000 do t[i] = i end return t")
+    publish = [b"PUBLISH", b"c", b"a"]
+    data = encode(keep(machine, transaction(publish, many, publish)).reply, RESP2)
+    assert data.startswith(b"*3\r\n:7\r\n*100000\r\n")
+    assert data.endswith(b":100000\r\n:7\r\n")
 
 
 def test_the_reply_says_that_keys_were_read_only_while_clients_track(machine: KeyspaceMachine) -> None:
