@@ -187,9 +187,8 @@ class ClientConfig:
     bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)
     """Maximum size of one argument, which is a key or a value."""
 
-    arguments_max: int = limit(1_048_576, 1, 1_048_576)
-    """Maximum number of arguments of one command, as in Redis 6. Memory is only used for arguments that have
-    arrived."""
+    arguments_max: int = limit(4_194_304, 1, 4_194_304)
+    """Maximum number of arguments of one command. Memory is only used for arguments that have arrived."""
 
     inline_bytes_max: int = limit(64 * KIB, 64, MIB)
     """Maximum length of an inline command and of a header line, as in Redis."""

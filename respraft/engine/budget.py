@@ -41,14 +41,21 @@ from respraft.resp.errors import ReplyError, too_big
 from respraft.resp.replies import Reply, size_of
 
 FIRST_TRY_WORK_MAX: Final = 30_000
-"""Elements that a command or a script may touch before it moves to a worker."""
+"""Elements that a write or a script may touch before it moves to a worker. Reads of other clients wait for a
+first try, on the leader and then on their own node. But a worker costs a flush and the caches."""
+
+FIRST_TRY_READ_WORK_MAX: Final = 60_000
+"""The same for a read. It runs on one node, and has nothing to undo."""
 
 FIRST_TRY_TRANSACTION_WORK_MAX: Final = 60_000
-"""The same for all commands of a transaction."""
+"""The same for all commands of a transaction. 10,000 HSET, LPUSH or ZADD fit."""
 
-FIRST_TRY_RUN_UNITS_MAX: Final = 700_000
-FIRST_TRY_UNITS_MAX: Final = 2_500_000
-"""The same for the instructions of one script, and of all scripts of a transaction."""
+FIRST_TRY_CALLS_MAX: Final = 3000
+"""The same for the commands that one script calls."""
+
+FIRST_TRY_UNITS_MAX: Final = 3_000_000
+"""The same for the instructions of all scripts of a transaction. Those fit with which BullMQ adds 1,000
+jobs."""
 
 FIRST_TRY_BYTES_MAX: Final = 72 << 20
 """The same for each count of `COMMAND_BYTES_MAX`. The largest argument fits."""
@@ -165,6 +172,7 @@ class Budget:
         # Its scripts.
         self._units_left = COMMAND_WORK_MAX
         self._script_work = 0  # What they have computed, in elements.
+        self._calls_left = 0  # Of the running script, in a first try.
         self._paid_until = 0  # The running script pays for its commands when `_work_left` is below this.
 
     # A log entry.
@@ -224,7 +232,8 @@ class Budget:
         """Begin a write. `returns_data`: see `Definition.returns_data`."""
         is_large = is_transaction and self.compat.large_transactions
         self._is_write = True
-        self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, is_transaction, returns_data)
+        first_try = FIRST_TRY_TRANSACTION_WORK_MAX if is_transaction else FIRST_TRY_WORK_MAX
+        self._begin(TRANSACTION_WORK_MAX if is_large else WRITE_WORK_MAX, first_try, returns_data)
         if self._rows.pinned_bytes:
             self._keyspace.unpin()
 
@@ -243,16 +252,17 @@ class Budget:
             size += self._reply_bytes + self._rows.used
         self._entry_work -= work + self._more_work + self._script_work
         self._entry_bytes -= size
+        if self.needs_worker:  # It has taken as long as a full entry, whatever it was charged.
+            self._entry_work = min(self._entry_work, -1)
         if not has_batch and self._keyspace.written_bytes > ENTRY_BYTES_MAX:
             self._entry_bytes = -1
         return work > HEAVY_WORK or size > HEAVY_BYTES
 
-    def begin_read(
-        self, *, is_script: bool, is_transaction: bool = False, returns_data: bool = False
-    ) -> None:
+    def begin_read(self, *, is_script: bool, returns_data: bool = False) -> None:
         """Begin a read. A script has the limit that it has in the log, because it may run in either place."""
         self._is_write = False
-        self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, is_transaction, returns_data)
+        first_try = FIRST_TRY_WORK_MAX if is_script else FIRST_TRY_READ_WORK_MAX
+        self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, first_try, returns_data)
         if self._reads_are_spare and self.may_be_long:
             self.work_max = self._work_left = SPARE_READ_BYTES // READ_ELEMENT_BYTES
 
@@ -273,7 +283,7 @@ class Budget:
         self._turn_bytes -= READ_COMMAND_BYTES + size + (self._script_work + rows.passed) * READ_ELEMENT_BYTES
         return size > HEAVY_BYTES
 
-    def _begin(self, work_max: int, is_transaction: bool, returns_data: bool) -> None:
+    def _begin(self, work_max: int, first_try_work_max: int, returns_data: bool) -> None:
         """`work_max` is the limit of a command that may not be long."""
         self.is_first_try = self.may_be_long and not self.in_worker
         self.is_unlimited = self.may_be_long and self.in_worker
@@ -285,7 +295,7 @@ class Budget:
         bytes_max, self._units_left = COMMAND_BYTES_MAX, COMMAND_WORK_MAX
         self._written_max = 2 * ENTRY_BYTES_MAX  # The earlier commands of the entry count, too.
         if self.is_first_try:
-            work_max = min(work_max, FIRST_TRY_TRANSACTION_WORK_MAX if is_transaction else FIRST_TRY_WORK_MAX)
+            work_max = min(work_max, first_try_work_max)
             if not returns_data:
                 bytes_max = min(bytes_max, FIRST_TRY_BYTES_MAX)
             self._units_left = FIRST_TRY_UNITS_MAX
@@ -472,13 +482,14 @@ class Budget:
         shares = self.compat.scripts_share_work and not self.is_unlimited
         free = FIRST_TRY_SCRIPT_FREE_WORK if self.is_first_try else SCRIPT_FREE_WORK
         self._paid_until = self._work_left - free if shares else -_UNLIMITED
+        self._calls_left = FIRST_TRY_CALLS_MAX
         return self._units_left
 
-    def units_of_run(self, *, is_load: bool) -> int:
-        """Return the units that one script may spend, or one FUNCTION LOAD. Lua may have a lower limit."""
-        if self.is_first_try:
-            return FIRST_TRY_RUN_UNITS_MAX
-        return LOAD_UNITS_MAX if is_load else _UNLIMITED
+    def count_script_call(self) -> None:
+        """Charge the running script for calling a command, whatever that is."""
+        self._calls_left -= 1
+        if self._calls_left < 0 and self.is_first_try:
+            raise self.give_up()
 
     def take_script_debt(self) -> int:
         """Return the units that the script must pay for the work of its commands since the last call."""
@@ -506,7 +517,7 @@ class Budget:
         )
 
     def rewind(self, mark: Charges) -> None:
-        """Take back the charges since a mark, because a script runs again on this node."""
+        """Take back the charges since a script has begun, because it runs again on this node."""
         self._work_left, used, self._paid_until, self._keyspace.written_bytes, self._written_max, rows = mark
-        self._bytes_left = self._bytes_max - used
+        self._bytes_left, self._calls_left = self._bytes_max - used, FIRST_TRY_CALLS_MAX
         self._rows.rewind(rows)

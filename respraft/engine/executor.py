@@ -217,9 +217,8 @@ class Executor:
             if self.context.is_write:
                 budget.begin_write(is_transaction=is_transaction, returns_data=definition.returns_data)
             else:
-                is_script = definition.flags & CALLS != 0
                 budget.begin_read(
-                    is_script=is_script, is_transaction=is_transaction, returns_data=definition.returns_data
+                    is_script=definition.flags & CALLS != 0, returns_data=definition.returns_data
                 )
         elif not definition.flags & UNMETERED:
             self._meter.activity.call(definition.name)

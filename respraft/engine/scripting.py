@@ -15,6 +15,7 @@ import msgspec
 
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.engine.arguments import parse_database
+from respraft.engine.budget import LOAD_UNITS_MAX
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context
@@ -294,7 +295,7 @@ class Scripting:
         """Begin a script. With `read_only`, its writes are errors."""
         ctx, interpreter = self._ctx, self.interpreter
         interpreter.work_left = ctx.budget.begin_script()
-        interpreter.work_max = ctx.budget.units_of_run(is_load=is_load)
+        interpreter.work_max = LOAD_UNITS_MAX if is_load else WORKER_LIMITS.work
         interpreter.compat = ctx.compat
         ctx.in_script = True
         self._start = _Start(ctx, self.writes_checksum)
@@ -388,6 +389,7 @@ class Scripting:
     def call(self, args: Args) -> Reply:
         """Run a command of the script."""
         ctx, name = self._ctx, args[0].upper()
+        ctx.budget.count_script_call()
         if len(name) > NAME_BYTES_PER_UNIT and ctx.compat.charges_script_overhead:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         if self._is_speculative and (name in _DIFFER_IN_READS or (name == b"XREAD" and b"+" in args)):

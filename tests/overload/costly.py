@@ -1,6 +1,6 @@
 """Find commands and functions whose charge is too low for their time: `python -m tests.overload.costly`.
 
-Scripts and transactions end when the charges of what they have done reach a limit. Here a script repeats each
+A first try ends when the charges of what it has done reach a limit, and is undone. Here a script repeats each
 call of `costly.txt` until its limit, on small and on large keys. Then a transaction runs some of the commands
 that the script has called. Its time and charge show how long it would take until the limit.
 
@@ -20,11 +20,12 @@ from typing import Final, TypeAlias
 from benchmarks.table import markdown
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.budget import COMMAND_BYTES_MAX, ENTRY_BYTES_MAX
+from respraft.engine.budget import FIRST_TRY_BYTES_MAX
 from respraft.engine.definition import NO_SCRIPT, Args, Kind
-from respraft.engine.multi import COMMANDS_MAX, encode_transaction
+from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
+from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
@@ -32,8 +33,8 @@ from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 CALLS: Final = Path(__file__).with_name("costly.txt")
 
-SECONDS_MAX: Final = {"script": 0.6, "transaction": 1.3}
-"""How long each may take."""
+SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.35}
+"""How long a first try may take."""
 
 LOOP_S: Final = 0.001
 """What the loop of `_pace` takes on the idle host on which the weights were measured."""
@@ -81,13 +82,14 @@ class Machine:
         self.machine = KeyspaceMachine(self._store, lookup=lookup, rng=random.Random(0))
         self.machine.use_level(FEATURE_LEVEL)
         self._index = 0
-        self.run(REFUSE_LONG_COMMANDS)
+        self.run(REFUSE_LONG_COMMANDS)  # The large keys need no worker then.
         for size, count in SIZES.items():
             for words in _keys(size.encode(), count):
                 self.run(words)
         self.run([b"PFADD", b"hyperloglog", *[b"%d" % number for number in range(50_000)]])
         self.run([b"PFADD", b"sparse", *[b"%d" % number for number in range(500)]])
         self.run([b"MSET", *[b"key:%d" % (number // 2) for number in range(20_000)]])
+        self.run([*REFUSE_LONG_COMMANDS[:-1], b"30000"])
         self.machine.flush()
 
     def run(self, args: Args) -> Reply:
@@ -108,6 +110,7 @@ class Machine:
     def measure(self, call: str, size: str) -> Iterator[tuple[float, str]]:
         """Yield how many seconds a call could take until the limit, and who calls."""
         self.reset()
+        self.run(REFUSE_LONG_COMMANDS)  # A first try would not show its calls.
         dump = self.run([b"DUMP", b"hash:" + size.encode()])
         assert isinstance(dump, bytes)
         words = [b"0", size.encode(), b"*" + b"?" * 16_000 + b"x", dump]
@@ -134,7 +137,7 @@ class Machine:
             self.reset()
             args = encode_transaction([args for _, args in transaction], [each for each, _ in transaction])
             took_s, parts = self._weigh(args)
-            part = max(*parts, count / COMMANDS_MAX)
+            part = max(parts)
             count = int(count / part * SHARE) + 1
         return took_s / part
 
@@ -144,13 +147,13 @@ class Machine:
         pace, began_s = _pace(), time.thread_time()
         reply = self.run(args)
         took_s = (time.thread_time() - began_s) * 2 / (pace + _pace())
-        if isinstance(reply, ReplyError):
-            assert "too much" in reply.text, reply.text
+        if isinstance(reply, ReplyError | TooLong):
+            assert isinstance(reply, TooLong) or "too much" in reply.text, reply.text
             return took_s, (1.0,)
         return took_s, (
             budget.work_used / budget.work_max,
-            budget.bytes_used / COMMAND_BYTES_MAX,
-            self.machine._keyspace.written_bytes / 2 / ENTRY_BYTES_MAX,
+            budget.bytes_used / FIRST_TRY_BYTES_MAX,
+            self.machine._keyspace.written_bytes / FIRST_TRY_BYTES_MAX,
         )
 
 

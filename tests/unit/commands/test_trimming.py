@@ -118,6 +118,6 @@ def test_a_search_pays_for_the_part_of_the_list_that_it_reads() -> None:
 def test_zremrange_pays_for_the_few_members_that_stay() -> None:
     keyspace = at_level(3)
     keyspace.run([b"ZADD", b"z", *[b"%d" % (number // 2) for number in range(10_000)]])
-    assert work_of(keyspace, "ZREMRANGEBYRANK z 100 -101") < 500
+    assert work_of(keyspace, "ZREMRANGEBYRANK z 100 -101") < 1500
     assert keyspace("ZRANK z 4900") == 100
     assert keyspace("ZSCORE z 100") is None

@@ -26,7 +26,10 @@ LOWERS_LIMITS = pytest.mark.interpreted("this test lowers limits, which mypyc co
 COUNT = "for i = 1, 2e6 do end "
 """Too much work for a first try, and for a script that may not be long."""
 LIBRARY = f"#!lua name=l\n{COUNT} redis.register_function('f', function() end)"
-MANY_WRITES = "for i = 1, 6000 do redis.call('SET', i, i) end "
+MANY_WRITES = (
+    "for i = 1, 60 do local t = {} "
+    "for j = 1, 200 do t[j] = i * 200 + j end redis.call('MSET', unpack(t)) end "
+)
 """More changes than the journal of a worker keeps."""
 
 
@@ -75,6 +78,7 @@ TOO_MUCH = {
     "arguments": (words("DEL", *["k"] * 100_001), 0),
     "arguments of a script": (script("return #ARGV", *["k"] * 100_001), 100_001),
     "instructions": (script(COUNT + "return 1"), 1),
+    "calls": (script("for i = 1, 3001 do redis.pcall('TIME') end return 1"), 1),
     "instructions in pcall": (script(f"pcall(function() {COUNT} end) return 1"), 1),
     "a command in pcall": (script("pcall(redis.pcall, 'SRANDMEMBER', 'one', -150000) return 1"), 1),
     "instructions of all scripts": (transaction(*[script("for i = 1, 6e5 do end return 1")] * 11), [1] * 11),
@@ -132,6 +136,17 @@ def test_very_many_arguments_enter_the_log_only_when_all_nodes_know_long_command
     )
     assert KEYSPACE.check(command) is lookup(b"DEL")
     assert "wrong number of arguments" in Node(level=2).first_try(command).text
+
+
+def test_ordinary_heavy_traffic_needs_no_worker(node):
+    assert node.first_try(transaction(*[words("HSET", "h", "f", 1)] * 10_000)) == [1, *[0] * 9999]
+    assert node.first_try(words("MSET", *range(10_000))) == OK
+
+
+def test_a_first_try_that_ends_fills_the_run(node):
+    """Otherwise the first tries of many entries would run in one turn of the event loop."""
+    node.machine.apply(1, NOON, [TOO_MUCH["calls"][0]], [], [])
+    assert node.machine.run_is_full()
 
 
 def test_a_first_try_leaves_no_trace(node):
