@@ -157,6 +157,7 @@ def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
     """Return the keys that match a pattern."""
     if not ctx.compat.scans_in_bulk:
         return list(filter(compile_glob(args[1], ctx.spend), all_keys(ctx)))
+    ctx.budget.expect(ctx.data.count)  # Even its first key needs all buffered keys to be sorted.
     return matching_keys(ctx, compile_filter(args[1], ctx.spend))[1]
 
 

@@ -374,6 +374,11 @@ class Budget:
             text = f"command needs too much work, more than {self.work_max} keys or elements"
             raise self.too_much(ReplyError("ERR", text))
 
+    def expect(self, elements: int) -> None:
+        """End a first try at once if the command is going to spend more than it has left. Charge nothing."""
+        if self.is_first_try and elements > self._work_left:
+            raise self.give_up()
+
     def spend_more(self, elements: int) -> None:
         """Charge a weight of `costs.py`. It never makes a single command fail."""
         if not self.compat.charges_weights:

@@ -96,6 +96,15 @@ def test_the_copy_has_flushed_and_buffered_changes(one):
     assert one.replies("reader") == [[199, 2, 3]]
 
 
+def test_keys_of_a_large_database_looks_at_no_key_on_the_event_loop(one):
+    one.send("setup", *[[b"SET", key, b"1"] for key in MEMBERS])
+    one.send("reader", "KEYS 199")
+    assert one.node.machine._executor.budget.work_used == 0
+    one.send("other", "DEL 199")
+    one.end_workers()
+    assert one.replies("reader") == [[b"199"]]
+
+
 def test_many_changes_are_copied_for_one_long_read_only(one):
     one.send("setup", [b"SET", b"large", bytes(COPIED_BYTES_MAX)])
     stored = len(list(one.node.state.keys(b"", END)))
