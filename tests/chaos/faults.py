@@ -21,7 +21,7 @@ from tests.chaos.proxy import FREE, Rule
 from tests.chaos.world import END_S, World
 from tests.integration.clocks import set_clock
 from tests.integration.injection import injected
-from tests.integration.processes import fork_servers, workers
+from tests.support.processes import fork_servers_of, workers_of
 
 Fault = Callable[[World], None]
 
@@ -161,7 +161,7 @@ def lost_disk(world: World) -> None:
     """A node loses all its data, and joins the cluster again."""
     with _one_to_replace(world) as chosen:
         for number in chosen:
-            world.cluster.kill(number)
+            world.kill_for_good(number)
             world.cluster.wipe(number)
 
 
@@ -169,7 +169,7 @@ def flipped_bit(world: World) -> None:
     """A bit in a file of a node changes. The node serves clients if it can start, and is then replaced."""
     with _one_to_replace(world) as chosen:
         for number in chosen:
-            world.cluster.kill(number)
+            world.kill_for_good(number)
             files = [path for path in world.cluster.nodes[number].data.rglob("*") if path.is_file()]
             path = world.rng.choice(sorted(path for path in files if path.stat().st_size))
             place = world.rng.randrange(path.stat().st_size)
@@ -183,7 +183,7 @@ def flipped_bit(world: World) -> None:
                 world.cluster.launch(number)
                 world.pause(2, 6)
                 if world.cluster.nodes[number].alive:
-                    world.cluster.kill(number)
+                    world.kill_for_good(number)
                     world.cluster.wipe(number)
                 else:
                     world.note(f"node {number} refuses to start")
@@ -304,11 +304,11 @@ def kill_workers(world: World) -> None:
     with world.claim(leader=draw < 0.4, count=world.size if draw > 0.7 else 1) as chosen:
         nodes = [world.cluster.pid(number) for number in chosen]
         for _ in range(world.rng.randint(1, 3)):
-            find = world.rng.choice((workers, workers, fork_servers))
+            find = world.rng.choice((workers_of, workers_of, fork_servers_of))
             world.await_long_command()
             for _ in range(world.rng.choice((1, 1, 50))):  # Also those that replace them.
                 for pid in itertools.chain.from_iterable(map(find, nodes)):
-                    world.note(f"kills process {pid} of the {find.__name__}")
+                    world.note(f"kills process {pid}, found by {find.__name__}")
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
                 world.pause(0.01, 0.05)

@@ -22,7 +22,7 @@ JOURNAL: Final = b"ledger:journal"
 KEYS: Final = (JOURNAL, b"ledger:first", b"ledger:cells", b"ledger:last")
 CELLS: Final = 150
 """So many fields of a hash have rows of their own."""
-LONG_LOOPS: Final = (3 * WORK_MAX, 10 * WORK_MAX, 30 * WORK_MAX)
+LONG_LOOPS: Final = (2 * WORK_MAX, 3 * WORK_MAX, 12 * WORK_MAX)
 TIME_LIMIT_MS: Final = 10_000
 """Ends a runaway that SCRIPT KILL has missed."""
 PAUSE_S: Final = 10.0

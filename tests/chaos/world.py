@@ -24,7 +24,7 @@ from tests.integration.clocks import clock_from, set_clock
 from tests.integration.cluster import REPOSITORY, Cluster, NodeProcess, Settings
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
-from tests.integration.processes import workers
+from tests.support.processes import descendants_of, has_ended, workers_of
 
 CUT_SOON: Final = {"compact_entries": 200, "keep_entries": 20}
 BALLAST_KEY: Final = b"ballast:%d"
@@ -212,7 +212,7 @@ class World:
         self.pause(0, self.rng.choice((0.01, 0.1)))
 
     def _has_worker(self) -> bool:
-        return any(node.process and node.alive and workers(node.process.pid) for node in self.serving())
+        return any(node.process and node.alive and workers_of(node.process.pid) for node in self.serving())
 
     @contextmanager
     def claim(self, this: int | None = None, *, leader: bool = False, count: int = 1) -> Iterator[list[int]]:
@@ -264,6 +264,12 @@ class World:
             return
         if code:
             self.anomaly(f"node {number} ended on SIGTERM with {code}")
+
+    def kill_for_good(self, number: int) -> None:
+        """SIGKILL a node, and wait until its processes have ended, too. Then nothing changes its files."""
+        children = descendants_of(self.cluster.pid(number))
+        self.cluster.kill(number)
+        self.eventually(lambda: all(map(has_ended, children)), END_S, f"the workers of node {number} end")
 
     def relaunch(self, *numbers: int) -> None:
         """Start nodes that were ended, and wait until they answer."""

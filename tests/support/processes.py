@@ -1,6 +1,7 @@
 """What /proc says about a process."""
 
 import contextlib
+import os
 from pathlib import Path
 
 
@@ -32,3 +33,34 @@ def children_of(pid: int, title: str = "") -> list[int]:
         with contextlib.suppress(OSError):
             children += map(int, path.read_text().split())
     return [child for child in children if title in title_of(child)]
+
+
+def descendants_of(pid: int) -> list[int]:
+    """Return the children of a process, their children, and so on."""
+    return [each for child in children_of(pid) for each in (child, *descendants_of(child))]
+
+
+def fork_servers_of(node: int) -> list[int]:
+    """Return the process that forks the workers of a node, unless it is just being replaced."""
+    return children_of(node, "respraft: fork server")
+
+
+def workers_of(node: int) -> list[int]:
+    """Return the workers of a node. Each exists only while it runs a long command."""
+    return [worker for server in fork_servers_of(node) for worker in children_of(server, "respraft: worker")]
+
+
+def processor_s_of_descendants(pid: int) -> float:
+    """Return the processor time of the descendants of a process, those that have ended included."""
+
+    def ticks() -> list[int] | None:
+        # Fields 11 and 12 are the own user and system time. 13 and 14 are those of children that have ended.
+        below = descendants_of(pid)
+        with contextlib.suppress(OSError):
+            found = [int(field) for each in below for field in _fields_of(each)[11:15]]
+            return found if descendants_of(pid) == below else None
+        return None
+
+    while (living := ticks()) is None:  # One has ended meanwhile, and its time has gone to its parent.
+        pass
+    return (sum(living) + sum(map(int, _fields_of(pid)[13:15]))) / os.sysconf("SC_CLK_TCK")

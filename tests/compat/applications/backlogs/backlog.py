@@ -1,7 +1,6 @@
 """What the tests of backlogs share: planting, a failover in the middle of a call, and comparing the nodes."""
 
 import itertools
-import os
 import random
 import uuid
 from collections.abc import Callable, Iterable, Iterator
@@ -15,7 +14,7 @@ from respraft.storage.state import RocksStateStore
 from tests.chaos.check import divergences, ugly_lines
 from tests.compat.applications.trial import Trial
 from tests.integration.eventually import eventually
-from tests.integration.processes import descendants, workers
+from tests.support.processes import processor_s_of_descendants, workers_of
 
 T = TypeVar("T")
 
@@ -90,20 +89,20 @@ class Backlog:
         """
         cluster = self.trial.cluster
         leader, pid = cluster.leader(), cluster.pid(self.trial.node)
-        before_s = _workers_processor_s(pid)
+        before_s = processor_s_of_descendants(pid)
         if short:
             cluster.pause(leader)
         threads = ThreadPoolExecutor(1)
         result = threads.submit(call)
         threads.shutdown(wait=False)
         if not short:
-            eventually(lambda: result.done() or workers(pid), PATIENCE_S, what="a worker")
+            eventually(lambda: result.done() or workers_of(pid), PATIENCE_S, what="a worker")
         moment = "after" if result.done() else "during"
         cluster.kill(leader)
         try:
             return result.result(PATIENCE_S)
         finally:
-            spent_s = _workers_processor_s(pid) - before_s
+            spent_s = processor_s_of_descendants(pid) - before_s
             self.outcome = f"{spent_s:6.1f} s in workers, leader killed {moment} the call"
 
     def compare_nodes(self) -> None:
@@ -146,24 +145,3 @@ def _digest(data: Path) -> str:
         return digest.hexdigest()
     finally:
         store.close()
-
-
-def _workers_processor_s(pid: int) -> float:
-    """Return the processor time of a node's child processes, those that have ended included."""
-
-    def ticks(process: int) -> list[int]:
-        """Return the own user and system time, and those of the children that have ended."""
-        return [
-            int(each) for each in Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[11:15]
-        ]
-
-    while True:
-        try:
-            ended = sum(ticks(pid)[2:])
-            living = sum(sum(ticks(child)) for child in descendants(pid))
-        except (FileNotFoundError, ProcessLookupError):
-            if not Path(f"/proc/{pid}").exists():
-                raise
-        else:
-            if ended == sum(ticks(pid)[2:]):
-                return (ended + living) / os.sysconf("SC_CLK_TCK")
