@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from respraft.storage.interface import StorageFailed
 from respraft.storage.state_batches import Step
 from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import StateStore
@@ -36,7 +37,7 @@ class Finished:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    traceback: str
+    reason: str
     out_of_memory: bool
 
 
@@ -54,6 +55,8 @@ def work(connection: socket.socket) -> None:
     channel = Channel(connection, shares_gil=False)
     try:
         outcome: Finished | Failed = _run(channel)
+    except StorageFailed as error:
+        outcome = Failed(str(error), out_of_memory=False)
     except Exception as error:
         outcome = Failed(traceback.format_exc(), isinstance(error, MemoryError))
     channel.send(outcome)

@@ -267,7 +267,7 @@ class _ProcessTask(Generic[Result]):
                 worker.close()
         if isinstance(outcome, Failed):
             state = TaskState.OUT_OF_MEMORY if outcome.out_of_memory else TaskState.DIED
-            self._fail(state, f"has failed:\n{outcome.traceback.rstrip()}")
+            self._fail(state, f"has failed: {outcome.reason.rstrip()}")
         elif outcome is None and ending is None:
             self._fail(TaskState.OUT_OF_MEMORY, "was ended, because the node would exceed node.memory_bytes")
         elif outcome is None:

@@ -116,6 +116,7 @@ def test_a_full_disk_fails_only_the_task(processes, data_dir, store, caplog, clo
     eventually(lambda: not list(data_dir.glob("worker/*")))
     task = closed_later(processes.start_write(store, partial(jobs.fill_the_disk, data_dir)))
     assert end_of(task) is TaskState.DIED and "No space left" in caplog.text
+    assert "Traceback" not in caplog.text, "a failing disk is no defect of the program"
     store.write_down(step({b"b": b""}))
     assert rows_of(store) == {b"b": b""}
 
