@@ -46,7 +46,13 @@ FOLLOWERS_MS_MIN: Final = 1000.0
 """The leader waits for the workers of followers as long as its own worker has taken, and at least this."""
 
 ATTEMPTS_MAX: Final = 3
-"""Workers that a node starts for one entry. If all fail and the write is kept, the node needs a snapshot."""
+"""Workers that a node starts for one entry without a pause. If all fail and the write is kept, the node asks
+for a snapshot."""
+
+RETRY_MS: Final = 1000.0
+RETRY_MS_MAX: Final = 60_000.0
+"""It goes on trying, because no other node may have a snapshot with the write. The pause doubles each
+time."""
 
 _SCAN_BYTES: Final = 1 << 20
 
@@ -67,6 +73,8 @@ class _Wait:
         self.verdict: Verdict | None = None
         self.run: LongRun | None = None
         self.attempts = 0
+        self.retry_ms: float | None = None  # When the pause before the next attempt ends.
+        self.has_given_up = False
         self.running_ms: float | None = None  # When the present worker began.
         self.done_ms: float | None = None
         self.killers: list[tuple[Client, float]] = []  # Clients of this node that wait for the verdict.
@@ -121,13 +129,13 @@ class Gate:
         """The state may answer reads whose barrier is at or before this index."""
         return self._applier.index if self._wait is None else self._wait.scanned
 
-    @property
     def needs_snapshot(self) -> bool:
-        """Whether the write is kept, but the workers of this node cannot execute it."""
+        """Return True, once, if the write is kept but the workers of this node have failed to execute it."""
         wait = self._wait
-        if wait is None or wait.run is None or wait.verdict is not Verdict.KEEP:
+        if wait is None or wait.retry_ms is None or wait.has_given_up:
             return False
-        return wait.run.state in _FAILURES and wait.attempts >= ATTEMPTS_MAX
+        wait.has_given_up = True
+        return True
 
     def status(self, now_ms: float) -> LongWriteStatus | None:
         """Return the long write in front of which this node waits."""
@@ -241,13 +249,13 @@ class Gate:
     def _worker(self, wait: _Wait, now_ms: float) -> LongRun:
         """Return this node's worker. Start one if there is none, or if another attempt makes sense."""
         run = wait.run
-        if run is None or self._tries_again(wait, run):
+        if run is None or self._tries_again(wait, run, now_ms):
             if run is not None:
                 _log.warning("the worker for log entry %d has failed. Another one starts", wait.entry.index)
                 run.close()
             run = wait.run = self._applier.machine.begin_long(wait.write)
             wait.attempts += 1
-            wait.running_ms = None
+            wait.running_ms = wait.retry_ms = None
         state = run.state
         if wait.running_ms is None and state is not TaskState.PREPARING:
             wait.running_ms = now_ms
@@ -255,13 +263,15 @@ class Gate:
             wait.done_ms = now_ms
         return run
 
-    def _tries_again(self, wait: _Wait, run: LongRun) -> bool:
-        state = run.state
-        if state not in _FAILURES or wait.attempts >= ATTEMPTS_MAX:
+    def _tries_again(self, wait: _Wait, run: LongRun, now_ms: float) -> bool:
+        state, excess = run.state, wait.attempts - ATTEMPTS_MAX
+        if state not in _FAILURES:
             return False
-        if wait.verdict is Verdict.KEEP:
-            return True
-        return state is TaskState.DIED and self._core.leader != self._core.node_id
+        if wait.verdict is None:
+            return excess < 0 and state is TaskState.DIED and self._core.leader != self._core.node_id
+        if excess >= 0 and wait.retry_ms is None:
+            wait.retry_ms = now_ms + min(RETRY_MS * (1 << min(excess, 16)), RETRY_MS_MAX)
+        return wait.retry_ms is None or now_ms >= wait.retry_ms
 
     def _decide(self, wait: _Wait, run: LongRun, now_ms: float) -> None:
         """Append a verdict if one is due, once in a term."""

@@ -300,8 +300,11 @@ class Replica:
 
     def give_up_state(self) -> None:
         """Serve no clients until a snapshot has replaced the state of this node, which is wrong."""
-        self.snapshots.state_is_wrong = True
         self.gate.abandon()
+        self._wait_for_state()
+
+    def _wait_for_state(self) -> None:
+        self.snapshots.state_is_wrong = True
         self.long_reads.abandon()
         self._answers += self._proposer.refuse_waiting(Refusal.LOADING)
         self._answers += self._barrier.refuse_all(Refusal.LOADING)
@@ -587,15 +590,16 @@ class Replica:
             self._core.log.hand_out_again()
             self._core.applied(entry.index)
             self.snapshots.applied([entry])
+            self.snapshots.keep_state()  # If the gate was closed, the state has lacked only this entry.
             self._again = True
-        elif self.gate.needs_snapshot:
+        elif self.gate.needs_snapshot():
             _log.error(
                 "the workers of this node cannot execute the long command in log entry %d, which other nodes "
-                "have executed. This node serves no clients until it has copied the data of the leader. Give "
-                "it as much memory as the others",
+                "have executed. This node serves no clients until it has copied the data of the leader, or "
+                "another worker succeeds. Give it as much memory as the others (node.memory_bytes)",
                 self._applier.index + 1,
             )
-            self.give_up_state()
+            self._wait_for_state()
 
     def _read_at_entry(self, group: CommandGroup) -> Refusal | None:
         self._again = True

@@ -103,7 +103,7 @@ class Snapshots:
             self._core.propose(COMPARE_PAYLOAD)
 
     def keep_state(self) -> None:
-        """Continue with a wrong state, because no other node can send a right one."""
+        """Continue with this state: no other node can send a right one, or it has become right."""
         self.state_is_wrong = False
 
     # Transfers to peers

@@ -18,9 +18,6 @@ LASTS_US: Final = 1_500_000
 """The longest duration of a cut, a partition or a pause."""
 WANTED_US: Final = 100_000
 """How often a node that has given up its state asks for another one."""
-STUCK_US: Final = 1_500_000
-"""An operator restarts a node whose workers have failed if it gets no other state for so long. All nodes may
-be in that situation."""
 RESTART_US: Final = 150_000
 """The longest time between two restarts of a rolling upgrade."""
 REJOINS_MAX: Final = 4
@@ -363,18 +360,9 @@ class Chaos:
 
         node.give(give_up)
 
-    def bring_state(self, node: SimulatedNode, *, workers_failed: bool) -> None:
-        """Get another state for a node that has given up its own."""
-        life = node.lives
-        if not workers_failed:
-            self._bring_state(node, life)
-            return
-        self._world.schedule.after(0, lambda: self._bring_state(node, life))
-        self._world.schedule.after(STUCK_US, lambda: self._restart_if_stuck(node, life))
-
-    def _restart_if_stuck(self, node: SimulatedNode, life: int) -> None:
-        if node.up and node.lives == life and node.replica.snapshots.state_is_wrong:
-            node.die("because it has got no other state", killed=True)
+    def bring_state(self, node: SimulatedNode) -> None:
+        """Get another state for a node that has given up its own. It may be in the middle of a turn."""
+        self._world.schedule.after(0, partial(self._bring_state, node, node.lives))
 
     def _bring_state(self, node: SimulatedNode, life: int, handed_over: int = 0) -> None:
         """Do what `server/cluster/consistency_check.py` does until the node has another state."""

@@ -138,6 +138,8 @@ class SimulatedWorkers:
 
     def __init__(self, node: "SimulatedNode") -> None:
         self.open: list[_Task] = []
+        self.read_us = -1
+        """When the last long read began."""
         self._node = node
         self._inline = InlineWorkers()
 
@@ -148,6 +150,7 @@ class SimulatedWorkers:
     def start_read(
         self, store: StateStore, job: Callable[[StateStore], Any], buffered: Callable[[], StoreStep]
     ) -> Task[Any]:
+        self.read_us = self._node.world.schedule.now_us
         return _Task(self._node, self.open, self._inline.start_read(store, job, buffered), writes=False)
 
 

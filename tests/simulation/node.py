@@ -129,7 +129,7 @@ class World(Protocol):
     def applied_long(self, node: "SimulatedNode", write: LongWrite, verdict: Verdict) -> bytes:
         """A node is about to apply a long entry. Return the right reply to a write that is kept."""
 
-    def gave_up_state(self, node: "SimulatedNode", *, workers_failed: bool) -> None:
+    def gave_up_state(self, node: "SimulatedNode") -> None:
         """A node waits for another node's state from now on."""
 
     def turned(self, node: "SimulatedNode", applied: int, effects: Sequence[KeyEffect]) -> None:
@@ -182,12 +182,11 @@ class WatchedReplica(Replica):
     """A replica that reports each turn."""
 
     watch_turn: Callable[[int, Sequence[KeyEffect]], None]
-    watch_wrong_state: Callable[[bool], None]
+    watch_wrong_state: Callable[[], None]
 
-    def give_up_state(self) -> None:
-        workers_failed = self.gate.needs_snapshot
-        super().give_up_state()
-        self.watch_wrong_state(workers_failed)
+    def _wait_for_state(self) -> None:
+        super()._wait_for_state()
+        self.watch_wrong_state()
 
     def finish_turn(self) -> Outcome:
         outcome = super().finish_turn()
@@ -356,7 +355,7 @@ class SimulatedNode:
         )
         self.up, self.paused, self.write = True, False, None
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)
-        self.replica.watch_wrong_state = lambda failed: world.gave_up_state(self, workers_failed=failed)
+        self.replica.watch_wrong_state = lambda: world.gave_up_state(self)
         self.driver = self._drive()
         world.say(f"n{self.id} boots, life {self.lives}: {hard_state} last {self.core.last_index}")
         if world.faults.own_sizes:

@@ -484,7 +484,7 @@ class Simulation:
                 self.stale_reads.answered(
                     self.schedule.now_us, group.asked_us, index, self.faults.max_stale_ms
                 )
-            elif not answer.is_late:  # Otherwise it is from an earlier state.
+            elif node.workers.read_us < group.asked_us:  # A long read answers from an earlier state.
                 self.stale_reads.told(self.schedule.now_us, index)
         group.answered(answer)
 
@@ -619,9 +619,9 @@ class Simulation:
                 if database == queues.DATABASE:
                     self.queues.executed(index, tuple(command), as_sent(reply))
 
-    def gave_up_state(self, node: SimulatedNode, *, workers_failed: bool) -> None:
+    def gave_up_state(self, node: SimulatedNode) -> None:
         """A node waits for another node's state from now on."""
-        self.chaos.bring_state(node, workers_failed=workers_failed)
+        self.chaos.bring_state(node)
 
     def turned(self, node: SimulatedNode, applied: int, effects: Sequence[KeyEffect]) -> None:
         """A turn has ended. Compare the state only sometimes, because this writes all gathered changes."""

@@ -5,7 +5,7 @@ import pytest
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, RaftConfig
 from respraft.replica.answer import Refusal
-from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN
+from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
 from respraft.replica.message import ForwardRequest, WorkerReport
 from respraft.replica.state_machine import Verdict
 from respraft.resp.replies import OK
@@ -162,6 +162,22 @@ def test_a_follower_whose_workers_fail_gets_a_snapshot(cluster):
     cluster.advance(30)
     assert poor.replies("long") == [Refusal.REPLY_LOST]
     assert values(cluster) == [b"2"] * 3
+
+
+def test_followers_whose_workers_fail_recover_without_the_only_node_that_has_the_write(cluster):
+    leader, followers = cluster.leader(), cluster.followers()
+    begin(cluster, leader)
+    become(cluster, TaskState.OUT_OF_MEMORY, *followers)
+    become(cluster, TaskState.DONE, leader)
+    assert leader.replies("long") == [2]
+    cluster.crash(leader.id)
+    for _ in range(ATTEMPTS_MAX - 1):
+        become(cluster, TaskState.DIED)
+    assert values(cluster) == [Refusal.LOADING] * 2
+    cluster.advance(RETRY_MS)
+    become(cluster, TaskState.DONE)
+    cluster.until(cluster.leader_id)
+    assert values(cluster) == [b"2"] * 2
 
 
 def test_a_snapshot_does_not_claim_that_a_dropped_write_was_executed(cluster):
