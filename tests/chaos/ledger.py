@@ -188,7 +188,8 @@ class LongClerk(Clerk):
         if rng.random() < 0.3:
             self._audit(connection, loops)
         else:
-            long = rng.choice(([loops], [loops], [0, loops, 0]))
+            # Below feature level 3, a transaction goes on after a script that was refused.
+            long = [loops] if self._world.plan.older or rng.random() < 0.6 else [0, loops, 0]
             with self._world.holding_up():
                 self._book(connection, rng.choice(([long], [[0], long, [0]])))
         self._close()  # It is the turn of another node.
