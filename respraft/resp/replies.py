@@ -243,14 +243,14 @@ def encode(reply: Reply, protocol: int) -> bytes:
 def encode_all(replies: Sequence[Reply], protocol: int) -> bytes:
     """Return the bytes of several replies, in their order."""
     parts: list[bytes] = []
-    _append_all(parts, replies, protocol)
+    append_all(parts, replies, protocol)
     return b"".join(parts)
 
 
 def checksum(replies: list[Reply], value: int) -> int:
     """Continue the CRC-32 `value` with the bytes of replies, however they are represented in memory."""
     parts: list[bytes] = []
-    _append_all(parts, replies, _FOR_CHECKSUM)
+    append_all(parts, replies, _FOR_CHECKSUM)
     size = 0
     for part in parts:
         size += len(part)
@@ -267,7 +267,7 @@ def push_header(count: int, protocol: int) -> bytes:
 def encode_short(reply: Reply, protocol: int, bytes_max: int) -> bytes | None:
     """Return the bytes of one reply, or None if they are too many. Large values are not copied then."""
     parts: list[bytes] = []
-    _append_all(parts, (reply,), protocol)
+    append_all(parts, (reply,), protocol)
     return b"".join(parts) if sum(map(len, parts)) <= bytes_max else None
 
 
@@ -301,7 +301,8 @@ def encode_strings(reply: Reply) -> Reply:
     return Encoded(b"*%d" % len(strings), resp3, b"".join(parts))
 
 
-def _append_all(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None:
+def append_all(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> None:
+    """Add the bytes of replies to `parts`, which the caller joins."""
     # `parts.append` has no shorter name here, because mypyc compiles the method call to a few instructions.
     # A loop over a list is faster than one over any sequence.
     listed: list[Any] = replies if type(replies) is list else list(replies)
@@ -334,7 +335,7 @@ def _append_all(parts: list[bytes], replies: Iterable[Reply], protocol: int) -> 
 
 def _append_array(parts: list[bytes], reply: Sequence[Reply], protocol: int) -> None:
     parts.append(b"*%d\r\n" % len(reply))
-    _append_all(parts, reply, protocol)
+    append_all(parts, reply, protocol)
 
 
 def _append_map(parts: list[bytes], reply: dict[Reply, Reply], protocol: int) -> None:
@@ -343,12 +344,12 @@ def _append_map(parts: list[bytes], reply: dict[Reply, Reply], protocol: int) ->
     for name, value in reply.items():
         flat.append(name)
         flat.append(value)
-    _append_all(parts, flat, protocol)
+    append_all(parts, flat, protocol)
 
 
 def _append_set(parts: list[bytes], reply: SetReply, protocol: int) -> None:
     parts.append((b"*%d\r\n" if protocol == RESP2 else b"~%d\r\n") % len(reply.items))
-    _append_all(parts, reply.items, protocol)
+    append_all(parts, reply.items, protocol)
 
 
 def _append_pairs(parts: list[bytes], reply: Pairs, protocol: int) -> None:
@@ -360,7 +361,7 @@ def _append_pairs(parts: list[bytes], reply: Pairs, protocol: int) -> None:
     for name, value in reply.items:
         flat.append(name)
         flat.append(digits_of(value) if type(value) is float else value)
-    _append_all(parts, flat, protocol)
+    append_all(parts, flat, protocol)
 
 
 def _append_pair_map(parts: list[bytes], reply: PairMap, protocol: int) -> None:
@@ -368,27 +369,27 @@ def _append_pair_map(parts: list[bytes], reply: PairMap, protocol: int) -> None:
         _append_array(parts, reply.items, protocol)
     else:
         parts.append(b"%%%d\r\n" % len(reply.items))
-        _append_all(parts, chain.from_iterable(reply.items), protocol)
+        append_all(parts, chain.from_iterable(reply.items), protocol)
 
 
 def _append_flat_map(parts: list[bytes], reply: FlatMap, protocol: int) -> None:
     count = len(reply.items)
     parts.append(b"*%d\r\n" % count if protocol == RESP2 else b"%%%d\r\n" % (count // 2))
-    _append_all(parts, reply.items, protocol)
+    append_all(parts, reply.items, protocol)
 
 
 def _append_several(parts: list[bytes], reply: Several, protocol: int) -> None:
-    _append_all(parts, reply.items, protocol)
+    append_all(parts, reply.items, protocol)
 
 
 def _append_push(parts: list[bytes], reply: Push, protocol: int) -> None:
     parts.append(push_header(len(reply.items), protocol))
-    _append_all(parts, reply.items, protocol)
+    append_all(parts, reply.items, protocol)
 
 
 def _append_verbatim(parts: list[bytes], reply: Verbatim, protocol: int) -> None:
     if protocol == RESP2:
-        _append_all(parts, (reply.text,), protocol)
+        append_all(parts, (reply.text,), protocol)
         return
     letters = reply.format.ljust(_FORMAT_LETTERS).encode("latin-1")  # A script may choose any bytes.
     assert len(letters) == _FORMAT_LETTERS, "RESP3 requires three letters"
@@ -422,7 +423,7 @@ def _append_local_count(parts: list[bytes], reply: int, protocol: int) -> None:
 
 def _append_float(parts: list[bytes], reply: float, protocol: int) -> None:
     if protocol == RESP2:
-        _append_all(parts, (digits_of(reply),), protocol)
+        append_all(parts, (digits_of(reply),), protocol)
     else:
         parts.append(b",%b\r\n" % digits_of(reply))
 
@@ -437,14 +438,14 @@ def digits_of(number: float) -> bytes:
 
 def _append_decimal(parts: list[bytes], reply: Decimal, protocol: int) -> None:
     if protocol == RESP2:
-        _append_all(parts, (reply.text,), protocol)
+        append_all(parts, (reply.text,), protocol)
     else:
         parts.append(b",%b\r\n" % reply.text)
 
 
 def _append_big_number(parts: list[bytes], reply: BigNumber, protocol: int) -> None:
     if protocol == RESP2:
-        _append_all(parts, (reply.text,), protocol)
+        append_all(parts, (reply.text,), protocol)
     else:
         parts.append(b"(%b\r\n" % reply.text)
 

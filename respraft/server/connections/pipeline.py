@@ -32,7 +32,7 @@ from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import QUEUED, Reply, encode_all
+from respraft.resp.replies import QUEUED, Reply, append_all
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.multi import AT_ONCE, Transaction
 from respraft.server.commands.views import ClientView
@@ -98,13 +98,13 @@ def encode_with(
         position = transaction.position
         if position >= len(replies):
             break
-        parts.append(encode_all(replies[start:position], protocol))
+        append_all(parts, replies[start:position], protocol)
         parts.append(_MULTI)
         parts.append(_QUEUED * (len(transaction.sent) - 2))
         if transaction.single and position < ran:
             parts.append(_ONE_REPLY)
         start = position
-    parts.append(encode_all(replies[start:], protocol))
+    append_all(parts, replies[start:], protocol)
     return b"".join(parts)
 
 
