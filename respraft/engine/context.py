@@ -46,7 +46,7 @@ from respraft.keyspace.record import (
     value_start,
 )
 from respraft.keyspace.rows import undo
-from respraft.resp.errors import ReplyError, no_such_key, string_too_long, wrong_type
+from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 
 class ExpiryAhead(Exception):
@@ -54,12 +54,11 @@ class ExpiryAhead(Exception):
 
 
 class CannotUndo(Exception):
-    """A worker must undo changes that its journal no longer has. Its keyspace is of no more use."""
+    """A worker must undo changes that its journal no longer has. Its keyspace is of no more use.
 
-    def __init__(self, reply: ReplyError | None) -> None:
-        super().__init__()
-        self.reply: Final = reply
-        """The whole command has failed with this error. None: it must run again, and keep its journal."""
+    Its argument is the error with which the whole command has failed. None: the command must run again, and
+    keep its journal.
+    """
 
 
 _Value = TypeVar("_Value", bound=Value)

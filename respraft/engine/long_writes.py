@@ -111,7 +111,7 @@ def _run(
     try:
         outcomes = executor.apply(*entry)
     except CannotUndo as failure:
-        refusal = failure.reply
+        refusal = failure.args[0]
     if not outcomes:  # The store has none of the changes, so a new keyspace undoes them all.
         executor, meter = begin()
         gc.collect()

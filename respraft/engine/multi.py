@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from respraft.engine.budget import FIRST_TRY_TRANSACTION_WORK_MAX
 from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import Args
 
@@ -91,6 +92,12 @@ def is_larger(args: Args, commands_max: int, arguments_max: int) -> bool:
     if len(args[1]) <= 2 * arguments_max:  # An argument takes at least two bytes.
         return False
     return sum([_header(bytes(memoryview(each)[:5]), 0)[0] for each in _split(args[1])[0]]) > arguments_max
+
+
+def is_slow_to_decode(args: Args) -> bool:
+    """Tell whether a transaction is so large that it would be a long command in any case."""
+    most = FIRST_TRY_TRANSACTION_WORK_MAX
+    return is_larger(args, most, most * ARGUMENTS_PER_ELEMENT)
 
 
 def _header(encoded: bytes, at: int) -> tuple[int, int]:

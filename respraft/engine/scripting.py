@@ -101,11 +101,7 @@ class NeedsLogEntry(Exception):
 
 
 class _Exhausted(Exception):
-    """Takes the error of a limit past Lua, so that the script cannot catch it."""
-
-    def __init__(self, error: ReplyError) -> None:
-        super().__init__()
-        self.error: Final = error
+    """Takes the error of a limit past Lua, so that the script cannot catch it. That is its argument."""
 
 
 class ScriptUsage(NamedTuple):
@@ -307,7 +303,8 @@ class Scripting:
     def _failure(self, error: Exception, *, is_load: bool = False) -> Exception:
         """Return what to raise for a run that has failed."""
         if isinstance(error, _Exhausted):
-            return error.error
+            limit: ReplyError = error.args[0]
+            return limit
         if not isinstance(error, ReplyError) or error not in (too_much_work(), too_much_memory()):
             return error
         if is_load and error == too_much_work():

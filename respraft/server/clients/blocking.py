@@ -44,7 +44,7 @@ from respraft.engine.effects import (
     STREAM_EVENT,
 )
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import Watched, decode_transaction, encode_transaction
+from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.keyspace.record import LIST, STREAM
 from respraft.node.replies import give
@@ -496,6 +496,8 @@ class BlockedClients:
         pushes: list[tuple[Name, int]] = []
         for args in group.writes:
             if args[0] == TRANSACTION:
+                if is_slow_to_decode(args):  # Its effects bring the tries.
+                    continue
                 transaction = decode_transaction(args)
                 for database, inner in zip(transaction.databases, transaction.commands, strict=True):
                     self._add_push(pushes, database, inner)

@@ -17,7 +17,7 @@ from respraft.engine.acl_users import original
 from respraft.engine.command_stats import SLOW_MAX, Meter
 from respraft.engine.definition import SKIP_SLOWLOG, Args, Definition
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.multi import decode_transaction
+from respraft.engine.multi import decode_transaction, first_arguments, is_slow_to_decode
 from respraft.replica.command_group import CommandGroup
 from respraft.server.stats.monitor import ARGUMENTS_SHOWN, shortened
 
@@ -133,10 +133,10 @@ class SlowLog:
 
 
 def _inside(args: Args) -> list[Args]:
-    """Return the commands of a transaction; nothing for another command."""
+    """Return the commands of a transaction, or only the first of very many; nothing for another command."""
     with suppress(msgspec.DecodeError):  # A faulty node has sent it, and it has not run.
         if args[0] == TRANSACTION and len(args) > 1:
-            return decode_transaction(args).commands
+            return [first_arguments(args)] if is_slow_to_decode(args) else decode_transaction(args).commands
     return []
 
 

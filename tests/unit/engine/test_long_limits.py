@@ -85,7 +85,7 @@ TOO_MUCH = {
     "memory": (script("local s = ('x'):rep(2^20) for i = 1, 80 do local t = s .. i end return 1"), 1),
     "slow keys": (script("local t = {} for i = 1, 50 do t[2^(i + 20)] = 1 end return 1"), 1),
     "a library": (words("FUNCTION", "LOAD", LIBRARY), b"l"),
-    "glob steps": (transaction(words("SSCAN", "one", 0, "MATCH", "*" + "?" * 16_000 + "y*z")), [[b"0", []]]),
+    "glob steps": (transaction(words("SSCAN", "one", 0, "MATCH", "z*" + "?" * 16_000 + "y*z")), [[b"0", []]]),
     "LCS": (transaction(words("LCS", "text", "text", "LEN")), [20_000]),
     "RAFT.ONCE": (words("RAFT.ONCE", "client", 1, *script(COUNT + "return 1")), 1),
     "RAFT.IF": (words("RAFT.IF", "absent", 0, *script(COUNT + "return 1")), 1),
@@ -193,7 +193,7 @@ def test_each_command_that_keeps_its_limit_for_bytes_exists():
     "end",
     ["return ('x'):rep(2^30)", "redis.pcall('SRANDMEMBER', 'set', -1e9)"],
 )
-@pytest.mark.parametrize("wrapper", [[], ["RAFT.ONCE", "client", 1]])
+@pytest.mark.parametrize("wrapper", [[], pytest.param(["RAFT.ONCE", "client", 1], marks=pytest.mark.slow)])
 def test_a_long_script_that_reaches_a_limit_for_bytes_changes_nothing(node, wrapper, end):
     node.run(words("SADD", "set", "member"))
     command = words(*wrapper, *script(MANY_WRITES + COUNT + end))
@@ -203,12 +203,14 @@ def test_a_long_script_that_reaches_a_limit_for_bytes_changes_nothing(node, wrap
     assert not wrapper or encode(node.first_try(command), RESP3) == encode(reply, RESP3)
 
 
+@pytest.mark.slow
 def test_a_transaction_goes_on_after_a_long_script_that_is_stopped(node):
     stopped = script(MANY_WRITES + COUNT + "return ('x'):rep(2^30)")
     first, second, size = node.run_long(transaction(words("SET", "k", 1), stopped, words("DBSIZE")))
     assert (first, size) == (OK, 1) and "too much memory" in second.text
 
 
+@pytest.mark.slow
 def test_a_long_script_that_begins_again_writes_once(node):
     text = (
         COUNT
@@ -311,7 +313,8 @@ def test_a_reply_that_cannot_fit_is_refused_without_a_worker(node):
 
 
 @LOWERS_LIMITS
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.slow)])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1])
 def test_a_worker_and_the_normal_path_agree_in_replies_and_rows(seed, monkeypatch):
     monkeypatch.setattr(executor, "JOURNAL_MAX", 3)
     rng = random.Random(seed)

@@ -21,6 +21,7 @@ for key in pairs(keys) do found[#found + 1] = key end
 return found"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "garbage",
     [

@@ -25,3 +25,9 @@ def test_a_transaction_shows_its_commands_and_their_keys() -> None:
     log = make_slow_log()
     log.meter.on_slow(encode_transaction([b"SET a 1".split(), b"AS alice DEL b".split()], [0, 0]), 20_000)
     assert log.commands[0].args == [b"EXEC", b"SET a", b"DEL b"]
+
+
+def test_a_very_large_transaction_is_not_decoded_and_shows_its_first_command() -> None:
+    log = make_slow_log()
+    log.meter.on_slow(encode_transaction([b"SET a 1".split()] * 100_000, [0] * 100_000), 20_000)
+    assert log.commands[0].args == [b"EXEC", b"SET a"]
