@@ -69,7 +69,7 @@ DEPTH_MAX: Final = 8
 """So many commands may call one another: RAFT.ONCE calls RAFT.IF, which calls a script."""
 
 JOURNAL_MAX: Final = 10_000
-"""A worker forgets a longer journal between two nested commands (`Executor.forgets_journal`)."""
+"""A worker forgets a longer journal between two nested commands (`Executor.on_forget`)."""
 
 _FEW_ARGUMENTS: Final = 10_000
 """Less than each limit for the arguments of a read or write."""
@@ -131,8 +131,9 @@ class Executor:
         self._meter: Final = meter
         self._depth = 0  # Wrappers that have called a command, and wait for it.
         self._number_before = 0  # `Keyspace.number` before the client's command.
-        self.forgets_journal = False
-        """Saves the memory of a worker. A write that must be undone after all may then raise CannotUndo."""
+        self.on_forget: Callable[[], None] | None = None
+        """If a worker sets this, a long journal is forgotten, and then this is called. A write that must be
+        undone after all raises CannotUndo."""
         self._transaction: Final = Definition(
             name=TRANSACTION,
             arity=2,
@@ -160,7 +161,7 @@ class Executor:
         Raises:
             ReplyError: A nested command has reached a limit, so the client's command must fail.
             NeedsWorker: A first try has reached a limit. The client's command is undone.
-            CannotUndo: See `forgets_journal`.
+            CannotUndo: See `on_forget`.
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         refusal = self._check_access(definition, args, caller)
@@ -222,8 +223,9 @@ class Executor:
                 )
         elif not definition.flags & UNMETERED:
             self._meter.activity.call(definition.name)
-            if self.forgets_journal and len(self._keyspace.journal) > JOURNAL_MAX:
+            if self.on_forget is not None and len(self._keyspace.journal) > JOURNAL_MAX:
                 self._keyspace.forget_journal()
+                self.on_forget()
             budget.begin_nested(definition.work_of(args), returns_data=definition.returns_data)
             if caller is Caller.SCRIPT:  # Its arguments are copies that no client has sent.
                 budget.spend_more_bytes(sum([len(arg) for arg in args]))

@@ -105,7 +105,8 @@ def _run(
     begin = partial(_begin, lookup, level, counting, store)
     entry = write.index, write.time_ms, [write.command], [write.database], ()
     executor, meter = begin()
-    executor.forgets_journal = True
+    effects: list[PackedEffects] = []  # They take less memory when they are packed.
+    executor.on_forget = lambda: effects.extend(pack(executor.context.effects.take()))
     outcomes: list[Outcome] = []
     refusal = None
     try:
@@ -114,12 +115,13 @@ def _run(
         refusal = failure.args[0]
     if not outcomes:  # The store has none of the changes, so a new keyspace undoes them all.
         executor, meter = begin()
+        effects.clear()
         gc.collect()
         outcomes = executor.apply(*entry) if refusal is None else [refusal]
         meter.count_failure(executor.resolver.definition(original(write.command)), refusal)
     keyspace = executor.context.keyspace
     [reply] = replies_of(outcomes)
-    effects = pack(executor.context.effects.take())
+    effects += pack(executor.context.effects.take())
     written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
     fingerprint = checksum([reply], write.fingerprint ^ written)
     keyspace.commit(write.meta(fingerprint))

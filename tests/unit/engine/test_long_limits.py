@@ -11,6 +11,7 @@ from respraft.engine import executor
 from respraft.engine.costs import RETURNING_DATA
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.multi import decode_transaction, encode_transaction, first_arguments, is_larger
+from respraft.engine.packed_effects import PackedEffects
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
 from respraft.replica.state_machine import TooLong
@@ -312,6 +313,11 @@ def test_a_reply_that_cannot_fit_is_refused_without_a_worker(node):
 # Twins.
 
 
+def unpacked(effects):
+    parts = [each.unpack() if isinstance(each, PackedEffects) else [each] for each in effects]
+    return [effect for part in parts for effect in part if effect.kind & ALL_EFFECTS]
+
+
 @LOWERS_LIMITS
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1])
@@ -329,5 +335,5 @@ def test_a_worker_and_the_normal_path_agree_in_replies_and_rows(seed, monkeypatc
             effects = normal.machine.commit({})
             kept = apply_long(long.machine, index, time_ms, command)
             assert encode(kept.reply, RESP3) == encode(expected, RESP3), command
-            assert list(kept.effects) == effects, command
+            assert unpacked(kept.effects) == effects, command
     assert normal.machine.digest() == long.machine.digest()
