@@ -13,7 +13,6 @@ from respraft.raft.message import Entry as RaftEntry
 from respraft.replica.payload import (
     KIND_LEVEL,
     KIND_OPEN,
-    KIND_VERDICT,
     has_commands,
     parse_commands,
     parse_header,
@@ -114,7 +113,7 @@ def _entry(entry: RaftEntry) -> Entry:
         kind, members = "members", _members(Configuration.decode(entry.payload))
     elif entry.payload:
         payload_kind = parse_header(entry.payload)[0]
-        kind = {KIND_OPEN: "session", KIND_LEVEL: "level", KIND_VERDICT: "verdict"}.get(payload_kind, "time")
+        kind = {KIND_OPEN: "session", KIND_LEVEL: "level"}.get(payload_kind, "time")
         if has_commands(payload_kind):
             kind, commands = "commands", _commands(entry.payload)
     return Entry(
