@@ -50,6 +50,9 @@ FIRST_TRY_READ_WORK_MAX: Final = 60_000
 FIRST_TRY_TRANSACTION_WORK_MAX: Final = 60_000
 """The same for all commands of a transaction. 10,000 HSET, LPUSH or ZADD fit."""
 
+FIRST_TRY_COMMANDS_MAX: Final = 30_000
+"""The same for the number of its commands. Even the simplest one takes the time of two elements."""
+
 FIRST_TRY_CALLS_MAX: Final = 3000
 """The same for the commands that one script calls."""
 

@@ -28,7 +28,6 @@ from respraft.engine.batch import Calls, by_columns
 from respraft.engine.budget import NeedsWorker
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
-from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import (
     CALLS,
     INTERNAL,
@@ -48,6 +47,7 @@ from respraft.engine.multi import (
     decode_transaction,
     first_arguments,
     is_larger,
+    is_slow_to_decode,
     work_of,
 )
 from respraft.engine.multi import NAME as TRANSACTION
@@ -543,7 +543,7 @@ class Executor:
         """Send a large transaction to a worker before it is decoded, or refuse it."""
         budget = self.budget
         if budget.is_first_try:
-            if is_larger(args, budget.work_max, budget.work_max * ARGUMENTS_PER_ELEMENT):
+            if is_slow_to_decode(args):
                 raise budget.give_up()
         elif is_larger(args, COMMANDS_MAX, ARGUMENTS_MAX + 2 * COMMANDS_MAX):  # Each one may begin with AS.
             text = f"the transaction is too large: at most {COMMANDS_MAX} commands and {ARGUMENTS_MAX} words"

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from respraft.engine.budget import FIRST_TRY_TRANSACTION_WORK_MAX
+from respraft.engine.budget import FIRST_TRY_COMMANDS_MAX, FIRST_TRY_TRANSACTION_WORK_MAX
 from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import Args
 
@@ -96,8 +96,7 @@ def is_larger(args: Args, commands_max: int, arguments_max: int) -> bool:
 
 def is_slow_to_decode(args: Args) -> bool:
     """Tell whether a transaction is so large that it would be a long command in any case."""
-    most = FIRST_TRY_TRANSACTION_WORK_MAX
-    return is_larger(args, most, most * ARGUMENTS_PER_ELEMENT)
+    return is_larger(args, FIRST_TRY_COMMANDS_MAX, FIRST_TRY_TRANSACTION_WORK_MAX * ARGUMENTS_PER_ELEMENT)
 
 
 def _header(encoded: bytes, at: int) -> tuple[int, int]:

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 from benchmarks.table import markdown
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.budget import FIRST_TRY_BYTES_MAX
+from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_COMMANDS_MAX
 from respraft.engine.definition import NO_SCRIPT, Args, Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
@@ -33,7 +33,7 @@ from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
 CALLS: Final = Path(__file__).with_name("costly.txt")
 
-SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.35}
+SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.3}
 """How long a first try may take."""
 
 LOOP_S: Final = 0.001
@@ -137,7 +137,7 @@ class Machine:
             self.reset()
             args = encode_transaction([args for _, args in transaction], [each for each, _ in transaction])
             took_s, parts = self._weigh(args)
-            part = max(parts)
+            part = max(*parts, count / FIRST_TRY_COMMANDS_MAX)
             count = int(count / part * SHARE) + 1
         return took_s / part
 
