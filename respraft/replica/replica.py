@@ -160,11 +160,14 @@ class Replica:
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)
         self.long_reads = LongReads(self._read_at_entry)
         self._applier.note_long_reads = self.long_reads.note
-        self._reads = Reads(
-            start_counter=identity.start_counter,
+        self._reads = self._new_reads()
+
+    def _new_reads(self) -> Reads:
+        return Reads(
+            start_counter=self.identity.start_counter,
             barrier=self._barrier,
-            core=core,
-            machine=machine,
+            core=self._core,
+            machine=self._machine,
             applier=self._applier,
             long_reads=self.long_reads,
             at_entry=self._read_at_entry,
