@@ -441,9 +441,9 @@ class Rows:
         return changes
 
     def copy_changes(self) -> WriteBuffer:
-        """Return the rows that `hand_over` would return. Later changes do not change the result."""
+        """Return the changes that `hand_over` would return. Later changes do not change the result."""
         copy = WriteBuffer(placed=self._placed, clears=self._recent.clears)
-        copy.rows = self._recent.rows.copy()
+        copy.rows, copy.ranges = self._recent.rows.copy(), self._recent.ranges.copy()
         return copy
 
     def drop_written(self) -> list[WriteBuffer]:

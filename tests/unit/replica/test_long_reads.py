@@ -9,6 +9,7 @@ from respraft.engine import budget
 from respraft.engine.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
+from respraft.keyspace import sorted_sets
 from respraft.keyspace.keyspace import COPIED_BYTES_MAX
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.replies import OK, RESP3, encode_all
@@ -94,6 +95,19 @@ def test_the_copy_has_flushed_and_buffered_changes(one):
     one.send("reader", encode_transaction(reads, [0] * 3))
     one.end_workers()
     assert one.replies("reader") == [[199, 2, 3]]
+
+
+def test_the_copy_lacks_a_range_whose_deletion_is_buffered(one, monkeypatch):
+    monkeypatch.setattr(sorted_sets, "RANGE_MEMBERS_MIN", 2)
+    monkeypatch.setattr(budget, "WRITE_WORK_MAX", 1000)
+    one.send("setup", *[[b"ZADD", b"z", b"0", member] for member in MEMBERS])
+    one.node.machine.flush()
+    one.send("setup", "ZREMRANGEBYRANK z 1 70")
+    assert one.replies("setup") == [70]
+    reads = [LONG.encode().split(), [b"ZRANGE", b"z", b"0", b"1"]]
+    one.send("reader", encode_transaction(reads, [0] * 2))
+    one.end_workers()
+    assert one.replies("reader") == [[200, [b"000", b"071"]]]
 
 
 def test_keys_of_a_large_database_looks_at_no_key_on_the_event_loop(one):
