@@ -25,6 +25,7 @@ from respraft.raft.ready import HardState
 from respraft.replica.applier import (
     META_APPLIED,
     META_CONFIGURATION,
+    META_LONG,
     META_SESSIONS,
     decode_applied,
     encode_applied,
@@ -88,6 +89,7 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
             META_PREFIX + META_APPLIED: encode_applied(*msgspec.structs.astuple(point)),
             META_PREFIX + META_CONFIGURATION: Configuration((member,), origin=incarnation).encode(),
             META_PREFIX + META_SESSIONS: None,
+            META_PREFIX + META_LONG: None,  # The new log has no verdict, so no write would ever run.
         }
     )
     store.flush()

@@ -401,7 +401,8 @@ class Replica:
         self.leading.refresh()
         self._answers += self.leading.transfer.look(core, self._now_ms)
         self._forwarding.release()
-        self.gate.advance(self._now_ms)
+        if not self.membership.removed:  # It gets no verdict, so nothing would end a runaway.
+            self.gate.advance(self._now_ms)
         is_gated = self._proposer.gate_is_closed = self.gate.is_closed
         self._proposer.awaits_verdict = self.gate.awaits_verdict
         if core.transfer is None:
@@ -514,7 +515,7 @@ class Replica:
             applied_configuration=self._applier.configuration,
             level=self._applier.level,
             invited=self.membership.invited,
-            long_write=self.gate.status(self._now_ms),
+            long_write=None if self.membership.removed else self.gate.status(self._now_ms),
             long_reads=self.long_reads.running(self._now_ms),
         )
 
@@ -537,6 +538,7 @@ class Replica:
 
     def _serve_nobody(self, outstanding: Refusal) -> None:
         """Refuse all waiting clients, because this node has no place in the cluster."""
+        self.gate.abandon()
         self._answers += self._proposer.refuse_waiting(Refusal.NO_CLUSTER)
         self._answers += self._proposer.refuse_outstanding(outstanding)
         self._answers += self._barrier.refuse_all(Refusal.NO_CLUSTER)

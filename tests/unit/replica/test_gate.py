@@ -2,6 +2,7 @@
 
 import pytest
 
+from respraft.backup.new_cluster import Founder, refound
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, RaftConfig
 from respraft.replica.answer import Refusal
@@ -9,6 +10,8 @@ from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
 from respraft.replica.message import ForwardRequest, WorkerReport
 from respraft.replica.state_machine import Verdict
 from respraft.resp.replies import OK
+from respraft.storage.state_interface import END
+from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
 from tests.unit.replica.cluster import Cluster
 
@@ -190,3 +193,30 @@ def test_a_snapshot_does_not_claim_that_a_dropped_write_was_executed(cluster):
     cluster.advance(200)
     assert follower.replies("long") == [Refusal.OUTCOME_UNKNOWN]
     assert values(cluster) == [None] * 3 and not follower.workers.tasks
+
+
+def test_a_removed_node_ends_its_worker(cluster):
+    leader, removed = cluster.leader(), cluster.followers()[0]
+    begin(cluster, leader)
+    removed.replica.refused(leader.id, "it was removed", removed=True)
+    cluster.advance(100)
+    assert not removed.workers.tasks
+    assert removed.replica.status().long_write is None
+
+
+def test_a_backup_from_between_a_long_entry_and_its_verdict_gives_a_cluster_that_writes(cluster):
+    leader = cluster.leader()
+    begin(cluster, leader)
+    become(cluster, TaskState.DONE)
+    assert leader.replies("long") == [2]
+    backup = dict(leader.state.iterate(b"", END))  # The verdict is still in the write buffer.
+
+    restored = Cluster(1, form=False, level=FEATURE_LEVEL)
+    node, [member] = restored.nodes[1], restored.members
+    node.states[2] = MemoryStateStore()
+    node.states[2].write(backup)
+    refound(node.log, node.states[2], 2, Founder(member.id, member.peer, member.client))
+    restored.crash(node.id)
+    restored.boot(node)
+    restored.form()
+    assert restored.ask(node.id, "INCR n") == [3]
