@@ -203,9 +203,9 @@ def to_seconds(time_ms: int) -> int:
 
 def parse_conditions(options: Sequence[bytes]) -> frozenset[bytes]:
     """Return the options NX, XX, GT and LT of EXPIRE, which must be compatible."""
+    if not options:
+        return frozenset()
     conditions = frozenset(option.upper() for option in options)
-    if not conditions:
-        return conditions
     for option in options:
         if option.upper() not in (b"NX", b"XX", b"GT", b"LT"):
             raise ReplyError("ERR", f"Unsupported option {quoted(option)}")

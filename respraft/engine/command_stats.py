@@ -196,9 +196,11 @@ class Meter:
 
     def count_script_call(self, definition: Definition, reply: object) -> None:
         """Count a call of a script, tentatively."""
-        self._tentative_calls[definition.name] = self._tentative_calls.get(definition.name, 0) + 1
+        calls, name = self._tentative_calls, definition.name
+        calls[name] = calls.get(name, 0) + 1
         self.has_tentative = True
-        self.count_nested_failure(definition, reply)
+        if isinstance(reply, ReplyError):
+            self.count_nested_failure(definition, reply)
 
     def count_nested_failure(self, definition: Definition, reply: object) -> None:
         """Do what `count_failure` does, tentatively."""

@@ -294,7 +294,7 @@ class Context:
             self.lookups.missing += 1
             return kind(self.data, 0, b"")
         self.budget.spend_bytes(len(stored))
-        if not self.is_live(stored):
+        if stored[0] & EXPIRES and not self.is_live(stored):
             self.lookups.missing += 1
             collection = kind(self.data, 0, b"")
             if isinstance(collection, Hash):
@@ -327,7 +327,9 @@ class Context:
         record = None
         empty = collection.empty
         if not empty:
-            expire_at = NO_EXPIRE_TIME if old is None or not self.is_live(old) else expiry_of(old)
+            expire_at = NO_EXPIRE_TIME
+            if old is not None and old[0] & EXPIRES and self.is_live(old):
+                expire_at = expiry_of(old)
             reference = refer(ELEMENTS, collection.collection) if collection.collection else b""
             record = encode_record(collection.TYPE, expire_at, self.revision, collection.value, reference)
         self.data.put(key, record, old)
@@ -461,7 +463,7 @@ class Context:
 
     def _notify_change(self, data: Database, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Report that a key had expired before the present command changed it, or that the key is new."""
-        overdue = old is not None and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
+        overdue = old is not None and old[0] & EXPIRES != 0 and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
         if overdue:
             self.notify(EXPIRED_EVENT, "expired", key, database=self.keyspace.databases.index(data))
         if record is not None and (old is None or overdue):

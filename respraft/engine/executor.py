@@ -100,6 +100,13 @@ class Caller(Enum):
     WRAPPER = 3  # RAFT.IF or RAFT.ONCE.
 
 
+# Python 3.11 takes as long to find a member in its enum as to call a function.
+_CLIENT: Final = Caller.CLIENT
+_MULTI: Final = Caller.TRANSACTION
+_SCRIPT: Final = Caller.SCRIPT
+_WRAPPER: Final = Caller.WRAPPER
+
+
 class CallingContext(Context):
     """The context as the commands see it that run scripts or other commands."""
 
@@ -166,7 +173,7 @@ class Executor:
         """
         refusal = self._check_access(definition, args, caller)
         if refusal is not None:
-            if caller is Caller.SCRIPT or caller is Caller.WRAPPER:
+            if caller is _SCRIPT or caller is _WRAPPER:
                 return refusal
             definition = refusing(definition, refusal)  # It is charged and counted as a call that fails.
         function = definition.function
@@ -195,18 +202,18 @@ class Executor:
         """Return the error for a command that the user or the caller may not run."""
         user = self.resolver.user
         denial = None if user is None else user.denial(definition, args)
-        if caller is Caller.SCRIPT:
+        if caller is _SCRIPT:
             return self.scripting.admit(definition, args, denial)
         if denial is not None:
             return refuse(definition, denial)
-        if caller is Caller.WRAPPER and definition.flags & NO_SCRIPT:
+        if caller is _WRAPPER and definition.flags & NO_SCRIPT:
             return None if definition.flags & CALLS and self._depth <= DEPTH_MAX else not_allowed_inside()
         return None
 
     def _begin(self, definition: Definition, args: Args, caller: Caller) -> None:
         """Show the command to the watchdog, and open its budget."""
         budget = self.budget
-        if caller is Caller.CLIENT:
+        if caller is _CLIENT:
             self._meter.activity.command(definition.name)
             self.scripting.begin_command()
             self._number_before = self._keyspace.number
@@ -227,8 +234,11 @@ class Executor:
                 self._keyspace.forget_journal()
                 self.on_forget()
             budget.begin_nested(definition.work_of(args), returns_data=definition.returns_data)
-            if caller is Caller.SCRIPT:  # Its arguments are copies that no client has sent.
-                budget.spend_more_bytes(sum([len(arg) for arg in args]))
+            if caller is _SCRIPT:  # Its arguments are copies that no client has sent.
+                size = 0
+                for arg in args:
+                    size += len(arg)
+                budget.spend_more_bytes(size)
         if len(args) > _FEW_ARGUMENTS:
             self._check_arguments(definition, args)
 
@@ -250,7 +260,7 @@ class Executor:
     def _end(self, definition: Definition, args: Args, caller: Caller, reply: Reply) -> None:
         """Count the call, and charge the entry or the turn. `Meter.count` times calls of clients later."""
         meter = self._meter
-        if caller is Caller.CLIENT:
+        if caller is _CLIENT:
             self._keyspace.journal.clear()
             meter.count_failure(definition, reply)
             if meter.has_tentative:
@@ -262,10 +272,10 @@ class Executor:
                 is_heavy = self.budget.end_read()
             if is_heavy:
                 meter.heavy.append(args)
-        elif caller is Caller.TRANSACTION:
+        elif caller is _MULTI:
             meter.count_nested_failure(definition, reply)
             self.budget.keep_reply()
-        elif caller is Caller.SCRIPT and not definition.flags & UNMETERED:
+        elif caller is _SCRIPT and not definition.flags & UNMETERED:
             meter.count_script_call(definition, reply)
 
     def _fail(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
@@ -274,11 +284,11 @@ class Executor:
         if isinstance(error, OverBudget):
             error = budget.over_rows(error.args[0])
         if keyspace.marks[-1] == FORGOTTEN:
-            if caller is not Caller.CLIENT and (self._depth or not budget.is_exhausted):
+            if caller is not _CLIENT and (self._depth or not budget.is_exhausted):
                 raise CannotUndo(None)  # A caller may go on.
             raise CannotUndo(self._reply_to_failure(definition, error, caller))
         self.context.undo(keyspace.marks[-1])
-        if caller is Caller.CLIENT and budget.may_be_long:
+        if caller is _CLIENT and budget.may_be_long:
             keyspace.number = self._number_before
             if budget.needs_worker:
                 self._retract()
@@ -296,7 +306,7 @@ class Executor:
 
     def _reply_to_failure(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
         """Return the reply for an exception, the same on every node. Raise it if the caller must fail."""
-        if caller is not Caller.CLIENT and self.budget.is_exhausted:
+        if caller is not _CLIENT and self.budget.is_exhausted:
             raise error
         if isinstance(error, ReplyError):
             reply = error.caught()
@@ -330,7 +340,7 @@ class Executor:
                 return start + len(replies)
         self.resolver.user = calls.users[start] if calls.users else None
         definition, args = calls.definitions[start], calls.rows()[start]
-        if caller is Caller.CLIENT:
+        if caller is _CLIENT:
             outcomes.append(self._call_for_client(definition, args))
         else:
             outcomes.append(self.call(definition, args, caller))
@@ -343,11 +353,11 @@ class Executor:
         assert batch is not None, "`Calls` forms batches only of such commands"
         replies: list[Reply] = []
         if calls.are_allowed(start, end):
-            if caller is Caller.CLIENT:
+            if caller is _CLIENT:
                 self._meter.activity.command(definition.name)
-            context.revision_step = int(caller is Caller.CLIENT)
+            context.revision_step = int(caller is _CLIENT)
             replies = batch(context, calls.columns(start, end))
-            if caller is Caller.CLIENT:
+            if caller is _CLIENT:
                 self._keyspace.journal.clear()
         if len(replies) < end - start:
             calls.dissolve_batch(end)
@@ -358,7 +368,7 @@ class Executor:
     def _call_for_client(self, definition: Definition, args: Args) -> Outcome:
         context = self.context
         try:
-            reply = self.call(definition, args, Caller.CLIENT)
+            reply = self.call(definition, args, _CLIENT)
         except NeedsLogEntry:
             return NeedsLog(args)
         if not context.is_write and definition is not self._transaction:
@@ -420,7 +430,7 @@ class Executor:
         try:
             while position < end and self.budget.entry_allows_write():
                 context.revision = revision + position
-                position = self._call_next(calls, position, end, Caller.CLIENT, outcomes)
+                position = self._call_next(calls, position, end, _CLIENT, outcomes)
         except NeedsWorker:
             outcomes.append(TooLong())
         finally:
@@ -431,7 +441,7 @@ class Executor:
         """Run a read of an entry. Return False if it needs a worker."""
         self._meter.lookups.begin()
         try:
-            self._call_next(calls, place, place + 1, Caller.CLIENT, outcomes)
+            self._call_next(calls, place, place + 1, _CLIENT, outcomes)
         except NeedsWorker:
             return False
         self._meter.lookups.end()
@@ -501,7 +511,7 @@ class Executor:
         try:
             while position < count and self.budget.turn_allows_read():
                 found, missing = lookups.found, lookups.missing
-                position = self._call_next(calls, position, count, Caller.CLIENT, outcomes)
+                position = self._call_next(calls, position, count, _CLIENT, outcomes)
         except Unfinished as unfinished:
             outcomes.append(ContinueLater(unfinished.command_of(self.resolver.user)))
         except NeedsWorker:
@@ -536,7 +546,7 @@ class Executor:
         replies: list[Outcome] = []
         position, count = 0, len(commands)
         while position < count:
-            position = self._call_next(calls, position, count, Caller.TRANSACTION, replies)
+            position = self._call_next(calls, position, count, _MULTI, replies)
         return replies
 
     def _check_size(self, args: Args) -> None:
@@ -550,14 +560,14 @@ class Executor:
             raise budget.too_much(ReplyError("ERR", text))
 
     def _call_for_script(self, definition: Definition, args: Args) -> Reply:
-        return _without_count(definition, self.call(definition, args, Caller.SCRIPT))
+        return _without_count(definition, self.call(definition, args, _SCRIPT))
 
     def call_wrapped(self, args: Args) -> Reply:
         """Run the command of RAFT.IF or RAFT.ONCE."""
         definition = self.resolver.definition(args)
         self._depth += 1
         try:
-            return _without_count(definition, self.call(definition, args, Caller.WRAPPER))
+            return _without_count(definition, self.call(definition, args, _WRAPPER))
         finally:
             self._depth -= 1
 

@@ -57,6 +57,7 @@ _DIFFER_IN_READS: Final = frozenset({b"HRANDFIELD", b"RANDOMKEY", b"SRANDMEMBER"
 WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
+_WRITE: Final = Kind.WRITE  # Python 3.11 is slow to find a member in its enum.
 _SEED_BITS: Final = 48
 _WORD: Final = (1 << 64) - 1
 
@@ -364,7 +365,7 @@ class Scripting:
         if waits is not None and waits.type == STREAM and waits.may_wait(args):
             spelled = args[0].decode("latin-1")
             return ReplyError("ERR", f"{spelled} command is not allowed with BLOCK option from scripts")
-        if definition.kind is Kind.WRITE:
+        if definition.kind is _WRITE:
             if self._read_only:
                 return ReplyError("ERR", "Write commands are not allowed from read-only scripts.")
             if self._is_speculative:

@@ -32,6 +32,7 @@ from respraft.keyspace.record import (
     decode_counts,
     encode_counts,
     encode_length,
+    encode_number,
     encode_record,
     encode_strings,
     end_of_life,
@@ -129,8 +130,10 @@ class _Cleared:
 
 class Database:
     __slots__ = (
+        "_elements_prefix",
         "_journal",
         "_next_number",
+        "_orders_prefix",
         "_store",
         "_stored_counts",
         "_tally",
@@ -179,6 +182,8 @@ class Database:
         self._tally = tally
         self._journal = journal
         self._next_number = next_number
+        self._elements_prefix = prefix_of(ELEMENTS, number)
+        self._orders_prefix = prefix_of(ORDERS, number)
         self.number = number
         self.settings = settings
         self.budget = budget
@@ -366,11 +371,13 @@ class Database:
 
     def rows(self, collection: int) -> Rows:
         """Return the rows of a collection."""
-        return self._collection(prefix_of(ELEMENTS, self.number, collection))
+        prefix = self._elements_prefix + encode_number(collection)
+        return self.collections.get(prefix) or self._reopen_collection(prefix)
 
     def orders(self, collection: int) -> Rows:
         """Return the rows of a collection in its second order."""
-        return self._collection(prefix_of(ORDERS, self.number, collection))
+        prefix = self._orders_prefix + encode_number(collection)
+        return self.collections.get(prefix) or self._reopen_collection(prefix)
 
     def drop(self, reference: bytes) -> None:
         """Delete the rows of a reference. Those of a collection go later, on the store's thread."""
@@ -446,9 +453,9 @@ class Database:
             budget=self.budget,
         )
 
-    def _collection(self, prefix: bytes) -> Rows:
+    def _reopen_collection(self, prefix: bytes) -> Rows:
         empty = self.clears or (self.clearing is not None and not self.clearing.done)
-        return self.collections.get(prefix) or self._open_collection(prefix, empty=empty)
+        return self._open_collection(prefix, empty=empty)
 
     def _open_collection(self, prefix: bytes, *, empty: bool) -> Rows:
         assert prefix not in self.collections, "a prefix has one open map"
@@ -470,8 +477,9 @@ class Database:
         placed_key = placed(key)
         before = index_rows(placed_key, old)
         after = index_rows(placed_key, record)
-        for entry in before.keys() - after.keys():
-            self.expiries.delete(entry)
+        for entry in before:
+            if entry not in after:
+                self.expiries.delete(entry)
         for entry, reference in after.items():
             if entry not in before:
                 self.expiries.put(entry, reference, new=True)

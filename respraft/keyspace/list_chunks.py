@@ -43,6 +43,10 @@ def unpack(chunk: bytes, start: int = 0) -> list[bytes]:
 def offset(chunk: bytes, index: int) -> int:
     """Return where an element begins, its length included; past the last element: where the chunk ends."""
     at = 0
+    if len(chunk) <= _SHORT_MAX:
+        for _ in range(index):
+            at += LENGTH_BYTES + (chunk[at + 2] << 8 | chunk[at + 3])
+        return at
     for _ in range(index):
         at += LENGTH_BYTES
         at += _length_before(chunk, at)

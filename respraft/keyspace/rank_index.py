@@ -78,7 +78,7 @@ class RankIndex:
         The names must be in order.
         """
         page = _find(self._row(b"f"), key)
-        return page, _find(self._row(b"n" + self._number(page)), key)
+        return page, _find(self._page_row(b"n", page), key)
 
     def find_at(self, position: int) -> tuple[int, int, int]:
         """Return the place of the part that has an element, and the element's position in it.
@@ -91,7 +91,7 @@ class RankIndex:
                 break
             position -= count
             page += 1
-        for count in self._row(b"c" + self._number(page)):
+        for count in self._page_row(b"c", page):
             if position < count:
                 break
             position -= count
@@ -101,12 +101,12 @@ class RankIndex:
     def last(self) -> Place:
         """Return the place of the last part."""
         page = self.pages() - 1
-        return page, len(self._row(b"c" + self._number(page))) - 1
+        return page, len(self._page_row(b"c", page)) - 1
 
     def next(self, place: Place) -> Place | None:
         """Return the place after another one; None after the last part."""
         page, part = place
-        if part + 1 < len(self._row(b"c" + self._number(page))):
+        if part + 1 < len(self._page_row(b"c", page)):
             return page, part + 1
         return (page + 1, 0) if page + 1 < self.pages() else None
 
@@ -129,7 +129,7 @@ class RankIndex:
     def before(self, place: Place) -> int:
         """Return how many elements lie before a part."""
         page, part = place
-        return sum(self._sums()[:page]) + sum(self._row(b"c" + self._number(page))[:part])
+        return sum(self._sums()[:page]) + sum(self._page_row(b"c", page)[:part])
 
     def total(self) -> int:
         """Return the number of all elements."""
@@ -137,13 +137,13 @@ class RankIndex:
 
     def name(self, place: Place) -> bytes:
         """Return the name of a part."""
-        name = _name(self._row(b"n" + self._number(place[0])), place[1])
+        name = _name(self._page_row(b"n", place[0]), place[1])
         self._rows.budget.touch_row(name)
         return name
 
     def count(self, place: Place) -> int:
         """Return the number of elements of a part."""
-        return self._row(b"c" + self._number(place[0]))[place[1]]
+        return self._page_row(b"c", place[0])[place[1]]
 
     def pages(self) -> int:
         """Return the number of pages."""
@@ -164,17 +164,15 @@ class RankIndex:
         counts = bytearray(self._row(key))
         count = counts[part] + difference
         counts[part] = count
-        self._put(key, bytes(counts))
-        self._put(b"p", _with_more(pages, page, difference))
+        self._rows.put(self._prefix + key, bytes(counts))
+        self._rows.put(self._prefix + b"p", _with_more(pages, page, difference))
         return count
 
     def rename(self, place: Place, name: bytes) -> None:
         """Give a part another name."""
         page, part = place
         key = b"n" + self._number(page)
-        names = _names(self._row(key))
-        names[part] = name
-        self._put(key, _packed(names))
+        self._put(key, _spliced(self._row(key), part, 1, name))
         if part == 0:
             self._name_page(page, name)
 
@@ -185,34 +183,32 @@ class RankIndex:
         """
         page, part = place
         number = self._number(page)
-        names = _names(self._row(b"n" + number))
+        names = _spliced(self._row(b"n" + number), part, 0, name)
         counts = self._row(b"c" + number)
-        names.insert(part, name)
         counts = counts[:part] + bytes((count,)) + counts[part:]
         if part == 0:
             self._name_page(page, name)
         self._add_to_page(page, count)
-        if len(names) <= PAGE_PARTS_MAX:
-            self._put_page(int.from_bytes(number, "big"), names, counts)
+        if len(counts) <= PAGE_PARTS_MAX:
+            self._put_packed_page(number, names, counts)
             return place
-        half = len(names) // 2
-        self._split(page, half, names, counts)
+        half = len(counts) // 2
+        self._split(page, half, _names(names), counts)
         return place if part < half else (page + 1, part - half)
 
     def remove(self, place: Place) -> None:
         """Remove a part with its elements. The sequence must have another one."""
         page, part = place
         number = self._number(page)
-        names = _names(self._row(b"n" + number))
+        names = _spliced(self._row(b"n" + number), part, 1, None)
         counts = self._row(b"c" + number)
         self._add_to_page(page, -counts[part])
-        del names[part]
         counts = counts[:part] + counts[part + 1 :]
-        if names:
-            self._put_page(int.from_bytes(number, "big"), names, counts)
+        if counts:
+            self._put_packed_page(number, names, counts)
             if part == 0:
-                self._name_page(page, names[0])
-            if len(names) < PAGE_PARTS_MIN and page + 1 < self.pages():
+                self._name_page(page, _name(names, 0))
+            if len(counts) < PAGE_PARTS_MIN and page + 1 < self.pages():
                 self._join(page, names, counts)
         else:
             self._remove_page(page)
@@ -265,13 +261,13 @@ class RankIndex:
         firsts.insert(page + 1, names[half])
         self._put_pages(numbers, sums, firsts)
 
-    def _join(self, page: int, names: list[bytes], counts: bytes) -> None:
+    def _join(self, page: int, packed: bytes, counts: bytes) -> None:
         """Move the parts of the next page into this one, unless they are too many."""
         next_number = self._number(page + 1)
         next_counts = self._row(b"c" + next_number)
-        if len(names) + len(next_counts) > PAGE_PARTS:
+        if len(counts) + len(next_counts) > PAGE_PARTS:
             return
-        names += _names(self._row(b"n" + next_number))
+        names = _names(packed) + _names(self._row(b"n" + next_number))
         self._put_page(int.from_bytes(self._number(page), "big"), names, counts + next_counts)
         self._add_to_page(page, sum(next_counts))
         self._remove_page(page + 1)
@@ -306,9 +302,7 @@ class RankIndex:
         self._put(b"p", _with_more(self._row(b"p"), page, difference))
 
     def _name_page(self, page: int, name: bytes) -> None:
-        firsts = _names(self._row(b"f"))
-        firsts[page] = name
-        self._put(b"f", _packed(firsts))
+        self._put(b"f", _spliced(self._row(b"f"), page, 1, name))
 
     # Rows.
 
@@ -317,13 +311,24 @@ class RankIndex:
         self._put(b"f", _packed(firsts))
 
     def _put_page(self, number: int, names: list[bytes], counts: bytes) -> None:
-        key = number.to_bytes(4, "big")
-        self._put(b"n" + key, _packed(names))
-        self._put(b"c" + key, counts)
+        self._put_packed_page(number.to_bytes(4, "big"), _packed(names), counts)
+
+    def _put_packed_page(self, number: bytes, names: bytes, counts: bytes) -> None:
+        self._put(b"n" + number, names)
+        self._put(b"c" + number, counts)
 
     def _row(self, key: bytes) -> bytes:
         value = self._rows.get(self._prefix + key)
         assert value is not None, "the sequence has not been created"
+        return value
+
+    def _page_row(self, kind: bytes, page: int) -> bytes:
+        """Return the names or the counts of a page."""
+        rows, prefix = self._rows, self._prefix
+        pages = rows.get(prefix + b"p")
+        assert pages is not None, "the sequence has not been created"
+        value = rows.get(prefix + kind + pages[4 * page : 4 * page + 4])
+        assert value is not None, "a page is missing"
         return value
 
     def _put(self, key: bytes, value: bytes) -> None:
@@ -354,6 +359,30 @@ def _names(packed: bytes) -> list[bytes]:
     return names
 
 
+def _spliced(packed: bytes, position: int, removed: int, name: bytes | None) -> bytes:
+    """Return the row with `name`, or nothing, in place of `removed` names. It unpacks no name."""
+    number = packed[0] << 8 | packed[1]
+    first, at, behind = 2 + 4 * number, 2 + 4 * position, 2 + 4 * (position + removed)
+    start = int.from_bytes(packed[at - 4 : at], "big") if position else 0
+    end = int.from_bytes(packed[behind - 4 : behind], "big") if removed else start
+    added = name or b""
+    # All later ends move by the same distance. As the digits of one number, they need one addition.
+    later = number - position - removed
+    ends = int.from_bytes(packed[behind:first], "big")
+    ends += (len(added) - (end - start)) * int.from_bytes(b"\0\0\0\1" * later, "big")
+    return b"".join(
+        [
+            (number - removed + (0 if name is None else 1)).to_bytes(2, "big"),
+            packed[2:at],
+            b"" if name is None else (start + len(added)).to_bytes(4, "big"),
+            ends.to_bytes(4 * later, "big"),
+            packed[first : first + start],
+            added,
+            packed[first + end :],
+        ]
+    )
+
+
 def _name(packed: bytes, position: int) -> bytes:
     first = 2 + 4 * (packed[0] << 8 | packed[1])
     at = 4 * position + 2
@@ -365,14 +394,16 @@ def _find(packed: bytes, key: bytes) -> int:
     """Return the position of the last name that is not greater than `key`; 0 if there is none."""
     number = packed[0] << 8 | packed[1]
     first = 2 + 4 * number
-    low = 1
+    low, longest = 1, len(key) + 1
     while low < number:
         middle = (low + number) >> 1
         # Arithmetic with bytes, because it is faster than `int.from_bytes` once compiled.
         at = 4 * middle - 2
         start = packed[at] << 24 | packed[at + 1] << 16 | packed[at + 2] << 8 | packed[at + 3]
         end = packed[at + 4] << 24 | packed[at + 5] << 16 | packed[at + 6] << 8 | packed[at + 7]
-        if key < packed[first + start : first + min(end, start + len(key) + 1)]:  # A name may be very long.
+        if end - start > longest:  # A name may be very long.
+            end = start + longest
+        if key < packed[first + start : first + end]:
             number = middle
         else:
             low = middle + 1

@@ -217,6 +217,10 @@ def encode_length(length: int) -> bytes:
     return _long(length)
 
 
+encode_number: Final = _long
+"""Returns the number of a large value, as references and prefixes have it."""
+
+
 def refer(kind: bytes, number: int) -> bytes:
     """Return the reference to rows of a kind, VALUES or ELEMENTS, with a number of their own."""
     return kind + _long(number)

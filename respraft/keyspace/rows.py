@@ -261,25 +261,58 @@ class Rows:
         found = self._find_many_below(missing, keep=keep)
         return _filled(values, found)
 
-    def put(self, key: bytes, value: bytes, *, new: bool = False) -> None:
+    def put(self, key: bytes, value: bytes | None, *, new: bool = False) -> None:
         """Create or overwrite a row.
 
         Args:
             key: The key of the row.
-            value: May be empty.
+            value: May be empty. None deletes the row.
             new: True if the caller knows that there is no such row. Then a `delete` soon after costs nothing.
         """
-        self._change(key, value, new=new)
+        recent, tally = self._recent, self._tally
+        if not (tally.writable and self._open):
+            raise ReadOnly
+        if self._collection:
+            self.budget.write(self.prefix, key, len(key) + (0 if value is None else len(value)), new=new)
+        rows = recent.rows
+        if not rows:
+            tally.changed[self] = None
+        before = rows.get(key, UNKNOWN)
+        created = before is not UNKNOWN and key in recent.created
+        if recent.blanks and value is not None and (before is None or before is UNKNOWN):
+            recent.note_row(key)
+        if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
+            self._journal.append((self, key, before, created))
+        if before is UNKNOWN:
+            read = self._read.pop(key, UNKNOWN)
+            if read is not UNKNOWN:
+                tally.read_bytes -= _memory(key, read)
+            if new or read is None or recent.hides:
+                if value is None:
+                    return  # There is nothing to delete.
+                recent.created.add(key)
+            recent.add_keys((key,))
+            tally.changed_bytes += ROW_OVERHEAD_BYTES + len(key)
+        elif value is None and created:
+            recent.created.remove(key)
+            del rows[key]
+            recent.discard_key(key)
+            if not recent.hides:  # Locks and queues are created and deleted repeatedly, so cache the absence.
+                self._keep_one(key, None)
+            return
+        rows[key] = value
+        if value is not None:
+            tally.changed_bytes += len(value)
 
     def delete(self, key: bytes) -> None:
         """Delete a row, if it is there."""
-        self._change(key, None, new=False)
+        self.put(key, None)
 
     def delete_range(self, low: bytes = b"", high: bytes | None = None) -> int:
         """Delete all rows with low <= key < high; return how many. Takes as long as that many `delete`."""
         keys = list(self.keys(low, high))
         for key in keys:
-            self._change(without_place(key) if self._placed else key, None, new=False)
+            self.put(without_place(key) if self._placed else key, None)
         return len(keys)
 
     def drop_range(self, low: bytes, high: bytes) -> None:
@@ -483,42 +516,6 @@ class Rows:
         """Return the memory of the map itself, and of the rows that were read from the store."""
         return (MAP_BYTES if self._collection else 0) + _memory_of_all(self._read)
 
-    def _change(self, key: bytes, value: bytes | None, *, new: bool) -> None:
-        recent, tally = self._recent, self._tally
-        if not (tally.writable and self._open):
-            raise ReadOnly
-        if self._collection:
-            self.budget.write(self.prefix, key, len(key) + (0 if value is None else len(value)), new=new)
-        rows = recent.rows
-        if not rows:
-            tally.changed[self] = None
-        before = rows.get(key, UNKNOWN)
-        created = before is not UNKNOWN and key in recent.created
-        if recent.blanks and value is not None and (before is None or before is UNKNOWN):
-            recent.note_row(key)
-        if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
-            self._journal.append((self, key, before, created))
-        if before is UNKNOWN:
-            read = self._read.pop(key, UNKNOWN)
-            if read is not UNKNOWN:
-                tally.read_bytes -= _memory(key, read)
-            if new or read is None or recent.hides:
-                if value is None:
-                    return  # There is nothing to delete.
-                recent.created.add(key)
-            recent.add_keys((key,))
-            tally.changed_bytes += ROW_OVERHEAD_BYTES + len(key)
-        elif value is None and created:
-            recent.created.remove(key)
-            del rows[key]
-            recent.discard_key(key)
-            if not recent.hides:  # Locks and queues are created and deleted repeatedly, so cache the absence.
-                self._keep_one(key, None)
-            return
-        rows[key] = value
-        if value is not None:
-            tally.changed_bytes += len(value)
-
     def _begin_changes(self, keys: list[bytes]) -> None:
         """Give the journal what it needs to undo a change of many rows."""
         if not (self._tally.writable and self._open):
@@ -535,25 +532,22 @@ class Rows:
         """
         journal, marks, copies = self._journal, self._tally.marks, self._recent.copies
         kept: list[int] = []
+        end, last_depth = len(journal), -1
         for position in copies.get(key, ()):
-            if not self._has_copy_at(position, key):
-                continue
-            if kept and bisect_right(marks, kept[-1]) == bisect_right(marks, position):
+            change = journal[position] if position < end else None
+            if not (isinstance(change, tuple) and change[0] is self and change[1] == key):
+                continue  # The journal has this copy no more.
+            depth = bisect_right(marks, position)
+            if depth == last_depth:
                 journal[position] = _SUPERSEDED  # No running command began between the two.
             else:
                 kept.append(position)
+                last_depth = depth
         needed = not kept or kept[-1] < marks[-1]
         if needed:
-            kept.append(len(journal))
+            kept.append(end)
         copies[key] = kept
         return needed
-
-    def _has_copy_at(self, position: int, key: bytes) -> bool:
-        """Tell whether the journal still has a change of a row at a position."""
-        if position >= len(self._journal):
-            return False
-        change = self._journal[position]
-        return isinstance(change, tuple) and change[0] is self and change[1] == key
 
     def _charge_get(self, key: bytes, value: bytes | None) -> bool:
         """Charge a row if it is large. Return whether the read cache must keep it."""

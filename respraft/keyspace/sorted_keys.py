@@ -26,7 +26,7 @@ class SortedKeys:
     def add(self, key: bytes) -> None:
         """Add a key, unless it is there already."""
         lasts = self._lasts
-        place = min(bisect_left(lasts, key), len(lasts) - 1)
+        place = bisect_left(lasts, key, 0, len(lasts) - 1)
         piece = self._pieces[place]
         at = bisect_left(piece, key)
         if at < len(piece) and piece[at] == key:
@@ -40,7 +40,7 @@ class SortedKeys:
     def discard(self, key: bytes) -> None:
         """Remove a key, if it is there."""
         lasts = self._lasts
-        place = min(bisect_left(lasts, key), len(lasts) - 1)
+        place = bisect_left(lasts, key, 0, len(lasts) - 1)
         piece = self._pieces[place]
         at = bisect_left(piece, key)
         if at == len(piece) or piece[at] != key:
