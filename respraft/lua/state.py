@@ -21,7 +21,7 @@ from respraft.lua.bytecode import TooComplex, limit_instructions, strip
 from respraft.lua.documents import Documents
 from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
-from respraft.lua.strings import Strings
+from respraft.lua.strings import LONG_BYTES, WORKER_SAMPLE_STEP, Strings
 from respraft.lua.values import ELEMENT_BYTES, RESP3, error_line, strings_in, to_lua
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
@@ -225,6 +225,8 @@ class State:
                 b"host": runtime.table_from(host),
             }
         )
+        if self._is_unlimited:
+            core[b"long_bytes"], core[b"sample_step"] = LONG_BYTES, WORKER_SAMPLE_STEP
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":
@@ -434,7 +436,7 @@ class State:
             line = error_line(reply)
             return (line, b"error") if self._takes(line, 0) else _NO_MEMORY
         value = to_lua(reply, self._protocol)
-        if not isinstance(value, list | dict):
+        if not isinstance(value, (list, dict)):
             return value if not isinstance(value, bytes) or self._takes(value, 0) else _NO_MEMORY
         strings = strings_in(value)
         size = sum(map(len, strings))
@@ -442,7 +444,8 @@ class State:
             self._limit += ELEMENT_BYTES * len(strings)
         if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1) + ROOM_BYTES):
             return _NO_MEMORY
-        units, price = self._strings.weigh(strings, self._seed) if size > SMALL_BYTES else (0, 1)
+        is_weighed = size > SMALL_BYTES or (self._is_unlimited and size >= LONG_BYTES)
+        units, price = self._strings.weigh(strings, self._seed) if is_weighed else (0, 1)
         units += size // BYTES_PER_UNIT + len(strings)
         if units > self._work:
             return b"work", b"stop"
@@ -485,6 +488,8 @@ class State:
         return changed if self._takes(changed, ROOM_BYTES) else _NO_MEMORY
 
     def _weigh_strings(self, text: Any) -> tuple[int, int]:
+        if self._is_unlimited:
+            return self._strings.weigh_sample(text), 1
         return self._strings.weigh([text], self._seed)
 
     def _note_overflow(self) -> None:
@@ -492,6 +497,7 @@ class State:
 
     def _note_collection(self) -> int:
         """Move the limit of an unlimited state. Return the bytes in use."""
+        self._strings.note_collection()
         used = self.used()
         self._limit = LIMIT_PER_LIVE_BYTE * used + self._bytes_max
         self._limit_memory()

@@ -10,11 +10,16 @@ half a minute. So samples are hashed as Lua does it. If many of them collide, th
 
 Arithmetic with a string reads its digits each time. In a script that has a string with thousands of digits,
 all instructions cost more.
+
+A worker has no limit for work. There the cost of colliding strings brings the next garbage collection nearer,
+which frees those that the script has dropped. Those that it keeps stay slow: Lua has no string outside its
+table, and no way to choose the hash.
 """
 
 import re
 from collections import Counter
 from typing import Final
+from zlib import crc32
 
 LONG_BYTES: Final = 32
 """From this length on, Lua does not hash all characters."""
@@ -47,6 +52,9 @@ NEW_SAMPLE_UNITS: Final = 100
 COMPARED_PER_UNIT: Final = 4
 """Colliding strings that cost as much as one instruction."""
 
+WORKER_SAMPLE_STEP: Final = 31
+"""A worker looks at one of so many strings. A prime, so that it meets all strings of a loop."""
+
 FREE_DIGITS: Final = 250
 DIGITS_PER_INSTRUCTION: Final = 250
 """An instruction that reads so many digits takes twice the time of another."""
@@ -61,7 +69,7 @@ class Strings:
     """The strings that a run has seen."""
 
     def __init__(self, *, are_free: bool = False) -> None:
-        """Begin without strings. `are_free`: the run has no limit for work, so nothing is looked at."""
+        """Begin without strings. `are_free`: the run has no limit for work, so only samples are weighed."""
         self._are_free = are_free
         self.used = False
         """Whether there were strings since the last `clear`."""
@@ -70,12 +78,20 @@ class Strings:
         self._samples: set[bytes] = set()  # Short strings that were looked at.
         self._places: Counter[int] = Counter()  # Where Lua's hash table has them.
         self._chains: dict[int, set[bytes]] = {}  # Samples of bulk codecs, by their places.
+        self._colliding: dict[tuple[int, bytes], set[int]] = {}  # A worker's samples, by what Lua hashes.
+        self._skipped = 0  # Strings until its next sample.
 
     def clear(self) -> None:
         """Begin the next run."""
         self.used = False
         for each in (self._seen, self._alike, self._samples, self._places, self._chains):
             each.clear()
+        self.note_collection()
+
+    def note_collection(self) -> None:
+        """Forget the samples of a worker, because Lua has freed its garbage."""
+        self._colliding.clear()
+        self._skipped = 0
 
     def weigh(self, texts: list[bytes], seed: int) -> tuple[int, int]:
         """Return what the strings cost, in units, and how much an instruction costs with them.
@@ -86,13 +102,24 @@ class Strings:
         """
         self.used = True
         if self._are_free:
-            return 0, 1
+            samples = texts[self._skipped :: WORKER_SAMPLE_STEP]
+            self._skipped = (self._skipped - len(texts)) % WORKER_SAMPLE_STEP
+            return sum(map(self.weigh_sample, samples)), 1
         if len(texts) > FREE_STRINGS or len(texts) == 1:
             step = len(texts) // SAMPLES_MAX + 1
             first = (seed ^ seed >> 20) % step
             if self._collide(texts[first::step]):
                 return TOO_MANY_UNITS, 1
         return self.weigh_long(texts)
+
+    def weigh_sample(self, text: bytes) -> int:
+        """Return what the collisions of the strings cost for which a sample of a worker stands."""
+        if len(text) < LONG_BYTES:
+            return 0
+        self.used = True
+        alike = self._colliding.setdefault(_hashed_part(text), set())
+        alike.add(crc32(text))
+        return (len(alike) - 1) * WORKER_SAMPLE_STEP**2 // COMPARED_PER_UNIT
 
     def weigh_all(self, texts: list[bytes]) -> tuple[int, int]:
         """Do the same for the strings of a bulk codec. The short ones are samples already.
@@ -124,8 +151,7 @@ class Strings:
             identity = hash(text)
             if identity not in self._seen:
                 self._seen.add(identity)
-                step = len(text) // LONG_BYTES + 1
-                hashed = len(text), text[: step - 2 : -step]
+                hashed = _hashed_part(text)
                 self._alike[hashed] += 1
                 units += 1 + self._alike[hashed] // COMPARED_PER_UNIT
         return units, price
@@ -141,6 +167,12 @@ class Strings:
             places[place] += 1
             most = max(most, places[place])
         return most > UNIFORM_MAX and most * UNIFORM_SHARE > len(self._samples)
+
+
+def _hashed_part(text: bytes) -> tuple[int, bytes]:
+    """Return all that decides Lua's hash of a long string."""
+    step = len(text) // LONG_BYTES + 1
+    return len(text), text[: step - 2 : -step]
 
 
 def hash_short(text: bytes) -> int:

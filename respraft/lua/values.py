@@ -36,7 +36,7 @@ def to_lua(reply: Reply, protocol: int) -> Any:
     kind = type(reply)
     if kind is bytes or kind is int:
         return reply
-    if isinstance(reply, list | tuple):
+    if isinstance(reply, (list, tuple)):
         return [element if type(element) is bytes else to_lua(element, protocol) for element in reply]
     if reply is None or isinstance(reply, NullArray):
         return None if protocol == RESP3 else False
@@ -52,9 +52,9 @@ def _to_resp2(reply: Any) -> Any:
         return b"%.17g" % reply
     if isinstance(reply, int):
         return int(reply)
-    if isinstance(reply, Decimal | Verbatim):
+    if isinstance(reply, (Decimal, Verbatim)):
         return reply.text
-    if isinstance(reply, SetReply | FlatMap | PairMap):
+    if isinstance(reply, (SetReply, FlatMap, PairMap)):
         return to_lua(list(reply.items), 2)
     pairs = reply.items if isinstance(reply, Pairs) else reply.items()
     return [to_lua(value, 2) for pair in pairs for value in pair]

@@ -3,12 +3,14 @@
 -- A script can tell when Lua collects garbage: by weak tables, and by the order of keys that it has deleted and set
 -- again. So all nodes must collect at the same instruction. Lua's own collector goes by each byte in use, and stays
 -- off. Here the instructions and the charges give an estimate of what the script has allocated. When that reaches
--- the size of the live data, rounded up to a power of two, everything is collected.
+-- the size of the live data, rounded up to a power of two, everything is collected. Long strings that collide count
+-- for more than their bytes, because each one makes the next slower until it is freed (`lua/strings.py`).
 
 local core = ...
 local collectgarbage, rawget, select, sethook, type = collectgarbage, rawget, select, debug.sethook, type
 local globals, host, period, stop = core.globals, core.host, core.period, core.stop
 local string_bytes_max, reply_bytes_max = core.string_bytes_max, core.reply_bytes_max
+local long_bytes, sample_step, weigh_strings = core.long_bytes, core.sample_step, host.weigh_strings
 
 local TICK_BYTES, UNIT_BYTES, STRING_BYTES = 8 * period, 128, 32 -- What each of these allocates, about.
 local ALLOCATED_MIN = 2 ^ 24
@@ -16,6 +18,7 @@ local REPLY_UNIT_BYTES, REPLY_VALUE_BYTES = 64, 16 -- See `run.lua`.
 
 local allocated, allocated_max = 0, ALLOCATED_MIN
 local instructions_left = math.huge
+local next_sample = sample_step
 local replied -- Bytes of the reply, or nil while the script runs.
 
 local function collect()
@@ -57,10 +60,16 @@ end
 local function made(text, ...)
   local size = #text
   allocated = allocated + size + STRING_BYTES
-  if allocated > allocated_max or size > string_bytes_max then
+  if size >= long_bytes then
     if size > string_bytes_max then stop("size") end
-    collect()
+    next_sample = next_sample - 1
+    if next_sample == 0 then
+      next_sample = sample_step
+      local units = weigh_strings(text) -- A tick may come meanwhile, and change `allocated`.
+      allocated = allocated + units * UNIT_BYTES
+    end
   end
+  if allocated > allocated_max then collect() end
   return text, ...
 end
 
@@ -87,6 +96,7 @@ local begin, end_run, pass_on = core.begin, core.end_run, host.collect
 function core.begin(instructions, seed)
   sethook()
   allocated, allocated_max, instructions_left, replied = 0, ALLOCATED_MIN, instructions, nil
+  next_sample = sample_step
   begin(instructions, seed)
   sethook(tick, "", period)
 end

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.lua.interpreter import WORKER_LIMITS, Interpreter
 from respraft.resp.errors import ReplyError
-from tests.unit.lua.host import run
+from tests.unit.lua.host import FakeHost, run
 
 SMALL = replace(WORKER_LIMITS, first_try_bytes=64 << 20)
 
@@ -46,6 +46,40 @@ def test_collections_do_not_depend_on_the_bytes_in_use():
     found = run(Interpreter(WORKER_LIMITS), NOTICES_COLLECTIONS)
     assert sum(isinstance(each, int) for each in found) > 3
     assert run(used, NOTICES_COLLECTIONS) == found
+
+
+class PagingHost(FakeHost):
+    """Returns ten new strings for each call. They have a counter between the two arguments."""
+
+    def call(self, args):
+        self.calls.append(args)
+        return [b"%b%d%b" % (args[1], 10**6 + 10 * len(self.calls) + each, args[2]) for each in range(10)]
+
+
+@pytest.mark.parametrize(
+    "make_ten",
+    [
+        "for j = 0, 9 do local text = ARGV[1] .. 1e6 + 10 * i + j .. ARGV[2] end",
+        "redis.call('PAGE', unpack(ARGV))",
+    ],
+)
+def test_colliding_strings_are_collected_sooner(make_ten):
+    script = f"""
+    local weak, collections = setmetatable({{{{}}}}, {{__mode = 'v'}}), 0
+    for i = 1, 400 do
+        {make_ten}
+        if not weak[1] then collections, weak[1] = collections + 1, {{}} end
+    end
+    return collections"""
+
+    def collections(interpreter, before):
+        return run(interpreter, script, arguments=[b"x" * before, b"x"], host=PagingHost())
+
+    used = Interpreter(WORKER_LIMITS)
+    assert collections(used, 30) == 0  # Lua hashes every second character.
+    colliding = collections(used, 300)  # It hashes no digit.
+    assert colliding >= 3
+    assert collections(used, 300) == collections(Interpreter(WORKER_LIMITS), 300) == colliding
 
 
 @pytest.mark.parametrize(
