@@ -5,7 +5,7 @@ from typing import TypeAlias
 import msgspec
 
 
-class KeyEffect(msgspec.Struct, frozen=True, gc=False):
+class KeyEffect(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=0):
     """Something has happened to a key."""
 
     kind: int
@@ -19,7 +19,7 @@ class KeyEffect(msgspec.Struct, frozen=True, gc=False):
     """Of the command: (log index << 20) | its position in the entry. The record that it wrote has it, too."""
 
 
-class Message(msgspec.Struct, frozen=True, gc=False):
+class Message(msgspec.Struct, frozen=True, gc=False, array_like=True, tag=1):
     """A message was published."""
 
     kind: int

@@ -7,10 +7,12 @@ from typing import Final
 
 import msgspec
 
-from respraft.engine.effect_types import Effect, KeyEffect, Message
+from respraft.engine.effect_types import Effect
 
 PACK_EFFECTS: Final = 500
 """Effects in one pack."""
+
+_decode: Final = msgspec.msgpack.Decoder(list[Effect]).decode
 
 
 class PackedEffects(msgspec.Struct, frozen=True, gc=False):
@@ -23,13 +25,7 @@ class PackedEffects(msgspec.Struct, frozen=True, gc=False):
 
     def unpack(self) -> list[Effect]:
         """Return the effects."""
-        revision = self.revision
-        return [
-            KeyEffect(kind, about, name, database, revision)
-            if isinstance(about, str)
-            else Message(kind, name, about, revision)
-            for kind, about, name, database in msgspec.msgpack.decode(self.data)
-        ]
+        return _decode(self.data)
 
 
 def pack(effects: Sequence[Effect]) -> list[PackedEffects]:
@@ -44,11 +40,5 @@ def of_kinds(packs: Sequence[PackedEffects], kinds: int) -> Sequence[Effect | Pa
 
 
 def _pack(effects: Sequence[Effect]) -> PackedEffects:
-    rows = [
-        (each.kind, each.event, each.key, each.database)
-        if isinstance(each, KeyEffect)
-        else (each.kind, each.text, each.channel, 0)
-        for each in effects
-    ]
     kinds = reduce(or_, {each.kind for each in effects})
-    return PackedEffects(kinds, effects[0].revision, msgspec.msgpack.encode(rows))
+    return PackedEffects(kinds, effects[0].revision, msgspec.msgpack.encode(effects))

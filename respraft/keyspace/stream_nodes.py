@@ -45,6 +45,9 @@ _LONG: Final = 0xFF
 
 _NAMES_AT: Final = 24
 
+_NINE: Final = 0x39
+"""No integer begins with a higher byte."""
+
 _LISTPACK_BYTES: Final = 7
 """Length of an empty listpack."""
 
@@ -323,7 +326,7 @@ def _fields_size(fields: list[bytes]) -> int:
     """Return what strings take in a listpack, which stores the digits of an integer as a number."""
     total = 0
     for string in fields:
-        if intset.encode(string):
+        if string and string[0] <= _NINE and intset.encode(string):
             total += _integer_size(int(string))
         else:
             size = len(string)

@@ -173,7 +173,8 @@ def _decode_node(node_id: bytes, elements: list[bytes]) -> StreamNode:
     count = 0
     at += 1
     while at < len(elements):
-        form, end = _number(elements[at]), _entry_end(elements, at, names_count)
+        form = _number(elements[at])
+        end = _entry_end(elements, at, names_count, same=form & _SAME_NAMES)
         if not form & _DELETED:
             entry_id = _distant_id(node_id, elements[at + 1], elements[at + 2])
             entries.append((entry_id, _fields(names, elements[at + 3 : end - 1], same=form & _SAME_NAMES)))
@@ -184,14 +185,11 @@ def _decode_node(node_id: bytes, elements: list[bytes]) -> StreamNode:
     return StreamNode(node_id, names, entries)
 
 
-def _entry_end(elements: list[bytes], at: int, names_count: int) -> int:
+def _entry_end(elements: list[bytes], at: int, names_count: int, *, same: int) -> int:
     """Return where the entry at a position ends. Its last element says how many others it has."""
     if at + 4 >= len(elements):
         raise BadValue("an entry ends too early")
-    if _number(elements[at]) & _SAME_NAMES:
-        size = names_count + 3
-    else:
-        size = 2 * _number(elements[at + 3]) + 4
+    size = names_count + 3 if same else 2 * _number(elements[at + 3]) + 4
     end = at + size + 1
     if not at + 4 < end <= len(elements) or _number(elements[end - 1]) != size:
         raise BadValue("an entry has another length than it says")
@@ -200,9 +198,11 @@ def _entry_end(elements: list[bytes], at: int, names_count: int) -> int:
 
 def _fields(names: list[bytes], elements: list[bytes], *, same: int) -> list[bytes]:
     """Return names and values of an entry, whose elements are values only, or their number and both."""
-    fields = (
-        [string for pair in zip(names, elements, strict=True) for string in pair] if same else elements[1:]
-    )
+    if same:
+        fields = names * 2
+        fields[::2], fields[1::2] = names, elements
+    else:
+        fields = elements[1:]
     if not fields:
         raise BadValue("an entry has no names")
     return fields

@@ -4,7 +4,7 @@ import random
 from bisect import bisect_left, insort
 
 import pytest
-from hypothesis import settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
@@ -19,6 +19,18 @@ KEYS = st.binary(min_size=1, max_size=2)
 
 def _rows(store: MemoryStateStore | None = None) -> Rows:
     return Rows(store or MemoryStateStore(), b"o", Tally(), [])
+
+
+NAMES = st.builds(bytes.__mul__, st.binary(max_size=2), st.sampled_from([1, 127, 40_000]))
+
+
+@given(st.lists(NAMES, min_size=1, max_size=6), st.none() | NAMES, st.data())
+def test_a_name_is_spliced_into_its_row_as_into_a_list(names, name, data):
+    removed = data.draw(st.integers(0, 1))
+    position = data.draw(st.integers(0, len(names) - removed))
+    spliced = rank_index._spliced(rank_index._packed(names), position, removed, name)
+    names[position : position + removed] = [] if name is None else [name]
+    assert spliced == rank_index._packed(names)
 
 
 class RanksMachine(RuleBasedStateMachine):
