@@ -54,6 +54,10 @@ RETRY_MS_MAX: Final = 60_000.0
 """It goes on trying, because no other node may have a snapshot with the write. The pause doubles each
 time."""
 
+OVERDUE_MS_MIN: Final = 60_000.0
+"""A node also asks for a snapshot if the write is kept, and its worker has run for twice the timeout and at
+least this. The worker may hang, or loop because this node's state differs. It goes on meanwhile."""
+
 _SCAN_BYTES: Final = 1 << 20
 
 _FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
@@ -74,6 +78,7 @@ class _Wait:
         self.run: LongRun | None = None
         self.attempts = 0
         self.retry_ms: float | None = None  # When the pause before the next attempt ends.
+        self.is_overdue = False
         self.has_given_up = False
         self.running_ms: float | None = None  # When the present worker began.
         self.done_ms: float | None = None
@@ -132,7 +137,7 @@ class Gate:
     def needs_snapshot(self) -> bool:
         """Return True, once, if the write is kept but the workers of this node have failed to execute it."""
         wait = self._wait
-        if wait is None or wait.retry_ms is None or wait.has_given_up:
+        if wait is None or wait.has_given_up or (wait.retry_ms is None and not wait.is_overdue):
             return False
         wait.has_given_up = True
         return True
@@ -261,6 +266,8 @@ class Gate:
             wait.running_ms = now_ms
         if wait.done_ms is None and state is TaskState.DONE:
             wait.done_ms = now_ms
+        if wait.verdict is Verdict.KEEP and wait.running_ms is not None and state is TaskState.RUNNING:
+            wait.is_overdue = now_ms - wait.running_ms >= max(OVERDUE_MS_MIN, 2 * run.timeout_ms)
         return run
 
     def _tries_again(self, wait: _Wait, run: LongRun, now_ms: float) -> bool:

@@ -5,6 +5,7 @@ import pytest
 from respraft.backup.new_cluster import Founder, refound
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, RaftConfig
+from respraft.replica import gate
 from respraft.replica.answer import Refusal
 from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
 from respraft.replica.message import ForwardRequest, WorkerReport
@@ -165,6 +166,25 @@ def test_a_follower_whose_workers_fail_gets_a_snapshot(cluster):
     cluster.advance(30)
     assert poor.replies("long") == [Refusal.REPLY_LOST]
     assert values(cluster) == [b"2"] * 3
+
+
+@pytest.mark.parametrize("worker_ends", [False, True])
+def test_a_follower_whose_worker_hangs_asks_for_a_snapshot(cluster, monkeypatch, worker_ends):
+    monkeypatch.setattr(gate, "OVERDUE_MS_MIN", 0)
+    leader, (other, stuck) = cluster.leader(), cluster.followers()
+    assert cluster.ask(leader.id, "CONFIG SET long-command-timeout 1000") == [OK]
+    begin(cluster, leader)
+    become(cluster, TaskState.DONE, leader, other)
+    cluster.advance(1500)
+    assert leader.replies("long") == [2] and not stuck.replica.status().state_is_wrong
+    cluster.advance(1000)
+    assert cluster.ask(stuck.id, "GET n") == [Refusal.LOADING]
+    if worker_ends:
+        become(cluster, TaskState.DONE, stuck)
+    else:
+        assert cluster.install(stuck, cluster.take_snapshot(leader, stuck.id))
+    cluster.advance(30)
+    assert values(cluster) == [b"2"] * 3 and not stuck.workers.tasks
 
 
 def test_followers_whose_workers_fail_recover_without_the_only_node_that_has_the_write(cluster):
