@@ -14,6 +14,8 @@ from respraft.resp.replies import RESP3, encode
 from tests.simulation import all_types
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
+pytestmark = pytest.mark.interpreted("mypyc compiles the limits into the code")
+
 DUMP_ALL = [
     b"EVAL_RO",
     b"""local all = {redis.call('DBSIZE')}

@@ -114,6 +114,7 @@ def test_a_read_ends_although_its_key_changes_all_the_time(machine: KeyspaceMach
     assert encode_all(replies, RESP3) == encode(NUMBERS, RESP3)
 
 
+@pytest.mark.interpreted("mypyc compiles the limits into the code")
 def test_a_read_whose_key_changes_all_the_time_moves_to_a_worker(machine, monkeypatch):
     monkeypatch.setattr(budget, "READ_WORK_MAX", 500)
     machine.use_level(3)
