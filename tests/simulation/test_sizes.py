@@ -38,6 +38,7 @@ FORMAT: Final = {
     "stream_groups._ID_BYTES": "The width of an entry's id.",
     "stream_nodes.ID_BYTES _SHARED_LONG _SHARED_SHORT _NAMES_AT": "Widths and offsets in a stream node.",
     "stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
+    "stream_nodes._NINE": "The code of a digit.",
     "stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
     "streams.UNKNOWN_COUNT": "A marker, not a size.",
 }
