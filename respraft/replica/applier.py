@@ -174,9 +174,7 @@ class Applier:
                 activity.begin(entry.index, entry.term)
                 if entry.kind == KIND_CONFIGURATION:
                     meta[META_CONFIGURATION] = entry.payload
-                    self.configuration = Configuration.decode(entry.payload)
-                    self._old_configuration = is_first_release_configuration(entry.payload)
-                    self.sessions.retain(self.configuration.ids())
+                    self._configure(entry.payload)
                 elif entry.payload:
                     answers += self._apply_payload(entry, now_ms, samples)
                 self.machine.expire(entry.index, entry.time_ms)
@@ -204,6 +202,14 @@ class Applier:
         effects = self.machine.commit(meta)
         self.index, self.term, self.log_time_ms = last.index, last.term, last.time_ms
         return answers, effects
+
+    def _configure(self, payload: bytes) -> None:
+        before, configuration = self.configuration, Configuration.decode(payload)
+        self.configuration = configuration
+        self._old_configuration = is_first_release_configuration(payload)
+        self.sessions.retain(configuration.ids())
+        if before is not None and before.origin != configuration.origin:
+            self._long_index = 0  # `respraft recover` has founded a cluster, whose log may lack the verdict.
 
     def _apply_payload(self, entry: Entry, now_ms: float, samples: Samples) -> list[Answer]:
         kind, first, second = parse_header(entry.payload)

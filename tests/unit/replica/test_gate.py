@@ -1,10 +1,14 @@
 """Long writes: the gate, the verdict, and what other clients notice. The tests decide when workers end."""
 
+import msgspec
 import pytest
 
 from respraft.backup.new_cluster import Founder, refound
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import ClientConfig, RaftConfig
+from respraft.raft.configuration import Configuration
+from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.raft.ready import HardState
 from respraft.replica import gate
 from respraft.replica.answer import Refusal
 from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
@@ -14,7 +18,7 @@ from respraft.resp.replies import OK
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
-from tests.unit.replica.cluster import Cluster
+from tests.unit.replica.cluster import WALL_MS, Cluster
 
 LONG = [b"EVAL", b"redis.call('INCR', 'n') for i = 1, 1200000 do end return redis.call('INCR', 'n')", b"0"]
 PATIENCE_MS = ClientConfig(listen="127.0.0.1:1").request_timeout_ms
@@ -240,3 +244,25 @@ def test_a_backup_from_between_a_long_entry_and_its_verdict_gives_a_cluster_that
     restored.boot(node)
     restored.form()
     assert restored.ask(node.id, "INCR n") == [3]
+
+
+def test_a_survivor_with_a_snapshot_from_before_the_verdict_writes_after_its_recovery(cluster):
+    leader, (survivor, other) = cluster.leader(), cluster.followers()
+    begin(cluster, leader)
+    cluster.lose = lambda sent: sent.to == survivor.id
+    become(cluster, TaskState.DONE)
+    snapshot = msgspec.msgpack.encode(dict(leader.state.iterate(b"", END)))  # Without the verdict.
+    for node in (leader, other):
+        cluster.crash(node.id)
+    survivor.replica.give_up_state()
+    assert cluster.install(survivor, snapshot)
+    cluster.settle()
+
+    core = survivor.core
+    alone = Configuration((core.configuration.member(survivor.id),), origin=7)
+    entry = Entry(core.last_index + 1, core.term + 1, WALL_MS, KIND_CONFIGURATION, alone.encode())
+    survivor.log.append(HardState(term=entry.term, commit=core.commit_index), [entry])
+    cluster.crash(survivor.id)
+    cluster.boot(survivor)
+    cluster.form()
+    assert cluster.ask(survivor.id, "INCR n") == [3]
