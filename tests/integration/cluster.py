@@ -26,6 +26,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from respraft.compat import FEATURE_LEVEL
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 
@@ -213,6 +214,11 @@ class Cluster:
                 what=f"node {node_id} ready",
             )
             assert self.nodes[node_id].alive, f"node {node_id} died:\n{self.log_text(node_id)[-4000:]}"
+
+    def wait_for_features(self) -> "Cluster":
+        """Wait until all living nodes have the newest feature level. A new cluster is ready before that."""
+        eventually(lambda: all(self.status(each)["feature_level"] == FEATURE_LEVEL for each in self.living()))
+        return self
 
     def wait_listening(self, *node_ids: int) -> None:
         """Wait until these nodes answer clients and HTTP, ready or not."""

@@ -67,8 +67,15 @@ def test_alerts_fire_for_a_large_collection_and_a_slow_script(
 def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_path: Path) -> None:
     of_panels = [target["expr"] for panel in panels() for target in panel["targets"]]
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
-        for expression in [*of_panels, *expressions_of_the_alerts()]:
+        expressions = [*of_panels, *expressions_of_the_alerts()]
+        of_long_commands = [each for each in expressions if "long_command_age" in each]
+        for expression in [each for each in expressions if each not in of_long_commands]:
             eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
+        with cluster.wait_for_features().client(1) as client:  # Those exist only while one runs.
+            client.config_set("long-command-timeout", 600_000)
+            client.connection_pool.get_connection().send_command("EVAL_RO", "while true do end", 0)
+            for expression in of_long_commands:
+                eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
 
 
 def has_data(monitor: Prometheus, expression: str) -> bool:

@@ -46,9 +46,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(tmp_path_factory.mktemp("long"), settings=merged(PATIENT, STEADY)) as cluster:
         path = cluster.nodes[IMPATIENT].directory / "respraft.toml"
         path.write_text(path.read_text().replace("= 20000", "= 300").replace("= 25000", "= 300"))
-        cluster.start()
-        eventually(lambda: all(cluster.status(each)["feature_level"] >= 3 for each in cluster.nodes))
-        yield cluster
+        yield cluster.start().wait_for_features()
 
 
 @pytest.fixture
@@ -60,6 +58,7 @@ def connect(nodes: Cluster) -> Iterator[Connect]:
         return clients[-1]
 
     assert to(1)("CONFIG SET long-command-timeout 600000") == b"OK"
+    assert to(1)("CONFIG RESETSTAT") == to(2)("CONFIG RESETSTAT") == b"OK"
     yield to
     for client in clients:
         client.close()

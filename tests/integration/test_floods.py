@@ -52,6 +52,7 @@ def test_a_client_that_sends_a_megabyte_of_next_to_nothing_gets_its_last_reply(
 
 
 def test_a_command_with_very_many_keys_completes(shared_cluster: Cluster) -> None:
+    shared_cluster.wait_for_features()
     with shared_cluster.client(shared_cluster.leader()) as client:
-        client.set("flood:first", 1)
-        assert client.delete("flood:first", *[f"flood:{number}" for number in range(WRITE_WORK_MAX)]) == 1
+        client.set("many:first", 1)
+        assert client.delete("many:first", *[f"many:{number}" for number in range(WRITE_WORK_MAX)]) == 1

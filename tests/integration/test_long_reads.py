@@ -42,7 +42,7 @@ def test_a_client_reads_a_large_list_while_another_one_gets_quick_answers(shared
 @pytest.fixture
 def connect(shared_cluster: Cluster) -> Iterator[Callable[[], Connection]]:
     """Opens connections to a node that allows long commands."""
-    eventually(lambda: shared_cluster.status(1)["feature_level"] >= 3)
+    shared_cluster.wait_for_features()
     address = LOOPBACK, shared_cluster.nodes[1].client_port
     with ExitStack() as stack:
         yield lambda: stack.enter_context(closing(Connection(socket.create_connection(address))))

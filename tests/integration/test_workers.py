@@ -29,7 +29,7 @@ def worker_of(cluster):
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_workers_end_with_their_node_and_leave_no_files(make_cluster, number):
-    cluster = make_cluster(nodes=1).start()
+    cluster = make_cluster(nodes=1).start().wait_for_features()
     with cluster.client(1) as client:
         connection = client.connection_pool.get_connection()
         connection.send_command("EVAL_RO", "while true do end", 0)
@@ -47,7 +47,9 @@ def test_workers_end_with_their_node_and_leave_no_files(make_cluster, number):
 
 @pytest.mark.compiled
 def test_a_command_that_loses_its_worker_or_needs_too_much_memory_changes_nothing(make_cluster):
-    cluster = make_cluster(nodes=1, settings={"node": {"memory_bytes": 256 * MIB}}).start()
+    cluster = (
+        make_cluster(nodes=1, settings={"node": {"memory_bytes": 256 * MIB}}).start().wait_for_features()
+    )
     with cluster.client(1, socket_timeout=120) as client, ThreadPoolExecutor(1) as thread:
         assert client.info("memory")["memory_bytes"] == 256 * MIB
         runaway = thread.submit(client.eval, RUNAWAY, 0)
@@ -67,7 +69,7 @@ def test_a_worker_needs_no_file_of_the_program(make_cluster, tmp_path):
     cluster = make_cluster(nodes=1)
     cluster.nodes[1].code = code = tmp_path / "code"
     shutil.copytree(REPOSITORY / "respraft", code / "respraft")
-    cluster.start()
+    cluster.start().wait_for_features()
     script = LONG + "return {cjson.encode({1}), redis.acl_check_cmd('GET', 'a'), redis.pcall('GET').err}"
     with cluster.client(1, socket_timeout=120) as client:
         reply = client.eval(script, 0)  # Then the node has loaded what it needs itself.
