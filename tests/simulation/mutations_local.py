@@ -61,6 +61,7 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
         number, writable = keyspace.number, keyspace._tally.writable
         keyspace._tally.writable = True
         context.use(name[0])
+        context.budget.may_be_long = False
         try:
             for blocked in queue:
                 context.budget.begin_read(is_script=True)
@@ -216,7 +217,6 @@ LOCAL_MUTATIONS: Final = (
         40,
         _stale_maps_are_evicted_by_prefix,
         WORKERS,
-        first=1,
         shows=f"{_RECOUNT}|{_DIFFERS}",
     ),
     Mutation(
@@ -239,7 +239,6 @@ LOCAL_MUTATIONS: Final = (
         40,
         _dry_runs_stay_at_the_limit,
         _CROWD,
-        first=1,
         shows=_DIFFERS,
     ),
     Mutation(
@@ -247,7 +246,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _groups_are_overlooked_after_a_start,
         _RESTARTS,
-        first=1,
+        first=3,
         shows="in the row b.o",
     ),
     Mutation(
@@ -301,6 +300,6 @@ LOCAL_MUTATIONS: Final = (
         _pushes_of_other_nodes_wake_nobody,
         WORKERS,
         first=6,
-        shows="which would get",
+        shows="which would get|stays blocked",
     ),
 )

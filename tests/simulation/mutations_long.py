@@ -6,12 +6,10 @@ from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.raft.message import Entry, Index
-from respraft.replica import gate
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_SESSIONS, Applier
 from respraft.replica.batch import Batch
 from respraft.replica.gate import Gate
-from respraft.replica.payload import read_header
 from respraft.replica.proposer import Proposer
 from respraft.replica.state_machine import LongWrite, Verdict
 from tests.simulation.mutations import Mutation, Replacement
@@ -51,12 +49,14 @@ def _no_wait_for_the_verdict() -> Sequence[Replacement]:
     return [(Gate, "_scan", scan)]
 
 
-def _any_verdict_counts() -> Sequence[Replacement]:
-    def verdict_in(entry: Entry, _index: Index) -> Verdict | None:
-        return original(entry, read_header(entry.payload)[1]) if len(entry.payload) > 16 else None
+def _deferred_batches_run() -> Sequence[Replacement]:
+    def end_long(self: Applier, *arguments: Any) -> list[Answer]:
+        answers = original(self, *arguments)
+        self._long_index = 0
+        return answers
 
-    original = gate._verdict_in
-    return [(gate, "_verdict_in", verdict_in)]
+    original = Applier._end_long
+    return [(Applier, "_end_long", end_long)]
 
 
 def _reads_pass_the_verdict() -> Sequence[Replacement]:
@@ -95,7 +95,11 @@ LONG_MUTATIONS: Final = (
         "a leader applies a verdict that is not committed", 20, _no_wait_for_the_verdict, LONG, shows="not as"
     ),
     Mutation(
-        "the verdict of another long entry counts", 100, _any_verdict_counts, LONG, first=1, shows="not as"
+        "batches between a long entry and its verdict run",
+        20,
+        _deferred_batches_run,
+        LONG,
+        shows="must be skipped|only some",
     ),
     Mutation(
         "reads behind the verdict see the old state",
@@ -110,7 +114,6 @@ LONG_MUTATIONS: Final = (
         40,
         _old_sessions_are_stored,
         LONG,
-        first=1,
         shows="only some|twice|different states",
     ),
     Mutation(
