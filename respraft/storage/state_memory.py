@@ -4,15 +4,19 @@ RocksDB may flush by itself between two writes. So a crash can also keep some of
 flush.
 """
 
+import threading
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Self
+from typing import Final, Self
 
 import msgspec
 
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
+
+_LOCK: Final = threading.RLock()
+"""A `ThreadedStateStore` writes on its thread while its owner iterates."""
 
 
 class MemoryStateStore(StateStore):
@@ -40,7 +44,8 @@ class MemoryStateStore(StateStore):
         return [self._map.get(key) for key in keys]
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        return iter([(key, self._map[key]) for key in self.keys(low, high, reverse=reverse)])
+        with _LOCK:
+            return iter([(key, self._map[key]) for key in self.keys(low, high, reverse=reverse)])
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
         keys = self._between(low, high)
@@ -49,8 +54,9 @@ class MemoryStateStore(StateStore):
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
         step = (dict(puts), list(cleared))
         self._unflushed.append(step)
-        if _change(self._map, *step):
-            self._order = None
+        with _LOCK:
+            if _change(self._map, *step):
+                self._order = None
 
     def write_down(self, step: Step) -> None:
         puts: dict[bytes, bytes | None] = {}
@@ -89,9 +95,10 @@ class MemoryStateStore(StateStore):
         self._order = None
 
     def _between(self, low: bytes, high: bytes) -> list[bytes]:
-        if self._order is None:
-            self._order = sorted(self._map)
-        return self._order[bisect_left(self._order, low) : bisect_left(self._order, high)]
+        with _LOCK:
+            if self._order is None:
+                self._order = sorted(self._map)
+            return self._order[bisect_left(self._order, low) : bisect_left(self._order, high)]
 
 
 def _change(
