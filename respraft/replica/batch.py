@@ -69,8 +69,9 @@ class Batch:
         """
         if self._body is None:
             commands, databases = self.writes()
-            count = 1 if self.is_long else len(commands)
-            self._body = Body(commands[:count], databases[:count], pack_bytes_min)
+            if self.is_long:
+                del commands[1:], databases[1:]
+            self._body = Body(commands, databases, pack_bytes_min)
         return self._body.payload(session, self.sequence, KIND_LONG if self.is_long else KIND_BATCH)
 
     def writes(self) -> tuple[list[Command], list[int]]:

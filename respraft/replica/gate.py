@@ -32,7 +32,7 @@ from respraft.replica.message import WorkerReport
 from respraft.replica.payload import KIND_VERDICT, UnknownPayload, has_commands, read_header, verdict_payload
 from respraft.replica.proposer import Proposer
 from respraft.replica.session import SessionTable
-from respraft.replica.state_machine import Effect, LongRun, LongWrite, Verdict
+from respraft.replica.state_machine import FAILURES, Effect, LongRun, LongWrite, Verdict
 from respraft.replica.status import LongWriteStatus, ReplicaCounters, ReplicaMessage
 from respraft.worker.interface import TaskState
 
@@ -60,7 +60,6 @@ least this. The worker may hang, or loop because this node's state differs. It g
 
 _SCAN_BYTES: Final = 1 << 20
 
-_FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
 
 _log: Final = logging.getLogger("respraft.replica")
 
@@ -272,7 +271,7 @@ class Gate:
 
     def _tries_again(self, wait: _Wait, run: LongRun, now_ms: float) -> bool:
         state, excess = run.state, wait.attempts - ATTEMPTS_MAX
-        if state not in _FAILURES:
+        if state not in FAILURES:
             return False
         if wait.verdict is None:
             return excess < 0 and state is TaskState.DIED and self._core.leader != self._core.node_id
@@ -308,7 +307,7 @@ def _due_verdict(wait: _Wait, run: LongRun, now_ms: float) -> Verdict | None:
         waited_enough = now_ms - wait.done_ms >= max(FOLLOWERS_MS_MIN, wait.done_ms - wait.running_ms)
         has_reports = any(now_ms - at_ms < REPORT_VALID_MS for at_ms in wait.running_peers.values())
         return Verdict.KEEP if waited_enough or not has_reports else None
-    return _FAILURES.get(run.state, Verdict.TIMED_OUT if now_ms - wait.running_ms >= run.timeout_ms else None)
+    return FAILURES.get(run.state, Verdict.TIMED_OUT if now_ms - wait.running_ms >= run.timeout_ms else None)
 
 
 def _verdict_in(entry: Entry, index: Index) -> Verdict | None:

@@ -8,17 +8,14 @@ This module has no I/O. It looks at the workers once a turn.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
 import msgspec
 
 from respraft.replica.answer import Answer, Refusal, refuse
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.state_machine import Command, InWorker, ReadRun, Reply, RunLater, Verdict
+from respraft.replica.state_machine import FAILURES, Command, InWorker, ReadRun, Reply, RunLater, Verdict
 from respraft.replica.status import LongReadStatus
 from respraft.worker.interface import TaskState
-
-_FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
 
 
 class _Job:
@@ -132,8 +129,8 @@ class LongReads:
         state = job.run.state
         if state is TaskState.DONE:
             self._end(job, job.run.finish())
-        elif state in _FAILURES:
-            self._drop(job, _FAILURES[state])
+        elif state in FAILURES:
+            self._drop(job, FAILURES[state])
         elif state is TaskState.RUNNING:
             if job.running_ms is None:
                 job.running_ms = now_ms

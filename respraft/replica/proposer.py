@@ -16,10 +16,9 @@ Commands are collected in batches. A batch goes through these states:
   batch was skipped. If the leader refuses a batch, it says which sequence it expects. If nothing happens for
   an election timeout, it is asked.
 * A long write has a batch of its own. It leaves after the other waiting batches. Behind it, and until any
-long
-  entry has its verdict, no batch gets a sequence, and those that have got behind the entry are taken back. So
-  they can still be refused as not executed. Outstanding batches do not time out in front of a long entry, as
-  long as there is a leader.
+  long entry has its verdict, no batch gets a sequence, and those that have got behind the entry are taken
+  back. So they can still be refused as not executed. Outstanding batches do not time out in front of a long
+  entry, as long as there is a leader.
 
 The leader may be this node. `Forwarding` knows where the payloads go.
 """

@@ -61,6 +61,10 @@ class Verdict(enum.IntEnum):
     WORKER_DIED = 5
 
 
+FAILURES: Final = {TaskState.OUT_OF_MEMORY: Verdict.OUT_OF_MEMORY, TaskState.DIED: Verdict.WORKER_DIED}
+"""Why a long command is dropped, by the final state of its worker."""
+
+
 @dataclass(frozen=True, slots=True)
 class LongWrite:
     """The write of a long entry. It can be pickled."""
