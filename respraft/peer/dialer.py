@@ -21,6 +21,7 @@ from typing import Final, Generic
 
 from respraft.net.limited_log import LimitedLog
 from respraft.net.tls import Outgoing
+from respraft.peer.failure import Cause, cause_of_end, cause_of_error
 from respraft.peer.handshake import Refusal, objection_of
 from respraft.peer.interface import Introduction, M, Receiver
 from respraft.peer.link import SendingLink
@@ -88,6 +89,8 @@ class Dialer(Generic[M]):
         """Loop time at which a link last came up; -1.0: never."""
         self.refusal = ""
         """Why one node has refused the other at the last attempt; "" if there was no refusal."""
+        self.cause: Cause | None = None
+        """Why the last attempt has failed; None if it has succeeded."""
         self._peer = peer
         self._address = address
         self._name = f"node {peer} at {address[0]}:{address[1]}"
@@ -158,6 +161,7 @@ class Dialer(Generic[M]):
         self.up = link
         self.up_at = asyncio.get_running_loop().time()
         self.refusal = ""
+        self.cause = None
         self.ended_by_peer = False
         _LOG.info(f"the link to {self._name} is up")
         self._receiver.on_link_up(link.peer)
@@ -181,6 +185,7 @@ class Dialer(Generic[M]):
             self._dial_after(0.0 if outdated else self._backoff.after_loss(up_s))
             self._receiver.on_link_down(self._peer, by_peer=link.ended_by_peer)
         else:
+            self.cause = cause_of_end(link.refusal, broken=link.broken, by_peer=link.ended_by_peer)
             self._attempt_failed(link.reason, link.refusal)
         if link.refusal is not None and link.refusal.by_peer:
             self._receiver.on_refused(self._peer, objection_of(link.refusal))
@@ -209,6 +214,7 @@ class Dialer(Generic[M]):
             link.connection_lost(error)
             return
         self.refusal = ""
+        self.cause = cause_of_error(error)
         self._attempt_failed(str(error) or "no answer", None)
         if isinstance(error, ConnectionRefusedError):
             self._receiver.on_dial_refused(self._peer)

@@ -190,6 +190,8 @@ class Handshake:
         """Who the peer is, after the handshake has succeeded."""
         self.refusal: Refusal | None = None
         """Why the handshake has failed, if one side has refused the other."""
+        self.claimed_id = NOBODY
+        """The id that the dialer has told the acceptor. It is not proved."""
         self.purpose = FOR_MESSAGES
         """What the connection is for."""
         self.own = own
@@ -381,6 +383,7 @@ class Accepting(Handshake):
             _check_address(message.introduction)
             self._hello = body
             self._claimed = message
+            self.claimed_id = message.introduction.node_id
             self.purpose = message.purpose
             # The answer must not depend on the Hello, because nothing is proved yet.
             return _OUR_PROLOGUE + encode_frame(HANDSHAKE, self._challenge)

@@ -177,3 +177,7 @@ class PeerStatus:
     bytes_received: int
     queue_bytes: int
     """Encoded messages that were not passed to the socket yet."""
+    cause: str = ""
+    """Why the last attempt has failed (`failure.Cause`); "" if it has succeeded."""
+    level: int = 0
+    """The feature level that the peer supports; 0 if no link is up."""

@@ -34,6 +34,7 @@ from respraft.net.limited_log import LimitedLog
 from respraft.net.tls import Certificates, Outgoing, TlsPort, open_port
 from respraft.peer.codec import Codec
 from respraft.peer.dialer import Backoff, Dialer
+from respraft.peer.failure import Cause, cause_of_refusal
 from respraft.peer.handshake import (
     FOR_IDENTIFICATION,
     FOR_MESSAGES,
@@ -67,6 +68,7 @@ class _Peer(Generic[M]):
         self.dialer: Dialer[M] | None = None
         self.receiving: ReceivingLink[M] | None = None
         self.receiving_ended_by_peer = False
+        self.refused_for: Cause | None = None  # Why this node has last refused a link from the peer.
         self.traffic = Traffic()
 
 
@@ -283,6 +285,7 @@ class PeerNetwork(Generic[M]):
         if peer.receiving is not None:
             peer.receiving.end("replaced by a newer link")
         peer.receiving = link
+        peer.refused_for = None
         peer.receiving_ended_by_peer = False
         link.traffic = peer.traffic
         _LOG.debug(f"the link from node {node_id} at {link.remote} is up")
@@ -296,6 +299,9 @@ class PeerNetwork(Generic[M]):
             return
         if link.peer is None:
             self._log_unknown_peer(link)
+            claimed = self._peers.get(link.handshake.claimed_id)
+            if claimed is not None and link.refusal is not None:
+                claimed.refused_for = cause_of_refusal(link.refusal)
             return
         node_id = link.peer.node_id
         _LOG.debug(f"the link from node {node_id} at {link.remote} is down: {link.reason}")
@@ -438,6 +444,9 @@ def _status_of(node_id: NodeId, peer: _Peer[M], now: float) -> PeerStatus:
     standing = up if up is not None else peer.receiving
     introduction = standing.peer if standing is not None else None
     traffic = peer.traffic
+    cause = dialer.cause if dialer is not None else None
+    if cause is Cause.REFUSED and peer.refused_for is not None:
+        cause = peer.refused_for  # A peer that does not trust this node tells no reason.
     return PeerStatus(
         peer=node_id,
         address=peer.address,
@@ -456,6 +465,8 @@ def _status_of(node_id: NodeId, peer: _Peer[M], now: float) -> PeerStatus:
         bytes_sent=traffic.bytes_sent,
         bytes_received=traffic.bytes_received,
         queue_bytes=up.queue_bytes if up is not None else 0,
+        cause=cause.value if cause is not None else "",
+        level=introduction.level if introduction is not None else 0,
     )
 
 

@@ -295,6 +295,29 @@ def test_nodes_with_another_cluster_id_or_secret_are_refused(
     run_with_nodes(whole)
 
 
+@pytest.mark.parametrize(
+    ("cluster_id", "secrets", "cause"),
+    [
+        ("test", (SECRET, b"another secret"), "secret"),
+        ("test", (SECRET, None), "secret"),
+        ("other", (SECRET, SECRET), "cluster_id"),
+        ("other", (None, None), "cluster_id"),
+    ],
+)
+def test_both_nodes_know_why_they_cannot_connect(
+    cluster_id: str, secrets: tuple[bytes | None, bytes | None], cause: str
+) -> None:
+    async def whole(nodes: Nodes) -> None:
+        one, first = await nodes.start(1, secret=secrets[0])
+        two, second = await nodes.start(2, secret=secrets[1], cluster_id=cluster_id)
+        for network in (one, two):
+            network.set_peers(nodes.addresses())
+        await first.until(lambda: one.status()[2].cause == cause)
+        await second.until(lambda: two.status()[1].cause == cause)
+
+    run_with_nodes(whole)
+
+
 def test_another_node_than_expected_at_an_address_is_refused() -> None:
     async def whole(nodes: Nodes) -> None:
         one, first = await nodes.start(1)
