@@ -19,7 +19,8 @@ from rich.text import Text
 
 from respraft.config.values import MIB, parse_address
 from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, ServerStopped
-from respraft.server.stats.diagnosis import REFUSING, STOPPED, LongCommand, NodeView, Verdict, judge
+from respraft.server.stats.diagnosis import Verdict, judge
+from respraft.server.stats.node_view import REFUSING, STOPPED, LongCommand, NodeView
 
 GIB: Final = 1024 * MIB
 

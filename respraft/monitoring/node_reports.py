@@ -16,8 +16,8 @@ from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.server.runtime.bus import Send
-from respraft.server.stats.diagnosis import SILENT, STOPPED, NodeView
-from respraft.server.stats.status import MemberStatus, NodeStatus
+from respraft.server.stats.node_view import SILENT, STOPPED, NodeView
+from respraft.server.stats.status import MemberStatus
 
 FRESH_S: Final = 4.0
 """A node whose last report is older than this does not answer."""
@@ -169,24 +169,3 @@ def _is_possible(node: NodeView) -> bool:
     """Return whether this node can calculate with the numbers of a report, and pass them on."""
     numbers = node.last_index, node.applied_index, node.clock_ms, node.disk_free_bytes
     return all(0 <= number <= COUNT_MAX for number in numbers)
-
-
-def node_of(status: NodeStatus) -> NodeView:
-    """Return how a node sees itself."""
-    return NodeView(
-        id=status.node_id,
-        address="",
-        state=status.state.value,
-        role=status.role.value,
-        leader=status.leader_id,
-        last_index=status.last_index,
-        applied_index=status.applied_index,
-        fsync_ms=status.fsync_recent_us / 1000,
-        clock_ms=status.clock_ms,
-        disk_free_bytes=status.disk_free_bytes,
-        disk_full=status.disk_full,
-        data_differs=status.data_differs,
-        unloadable_items=status.unloadable_items,
-        peers_down=tuple(member.id for member in status.members if not member.connected),
-        long_commands=status.long_commands,
-    )

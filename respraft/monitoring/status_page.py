@@ -25,7 +25,7 @@ import msgspec
 from respraft import version as build
 from respraft.engine.definition import Definition
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
-from respraft.monitoring.node_reports import Report, Reports, node_of
+from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.server.clients.auth import Accounts
@@ -34,8 +34,9 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
-from respraft.server.stats.diagnosis import SILENT, Verdict, end_of_log, judge
-from respraft.server.stats.status import NodeStatus, readiness
+from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge
+from respraft.server.stats.node_view import SILENT
+from respraft.server.stats.status import NodeStatus, readiness, view_of
 
 PERIOD_S: Final = 1.0
 """Time between two reports to the other nodes, and between two points of the history."""
@@ -167,9 +168,11 @@ class StatusPage:
         nodes = [report.node for report in self._nodes(self._own(status), status)]
         if not everything:
             nodes = [replace(node, address=_HIDDEN) for node in nodes]
-        verdict = judge(nodes) if nodes else Verdict(False, [f"This node is not ready: {self._ready()[1]}."])
+        verdict = (
+            judge(nodes) if nodes else Verdict(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
+        )
         silent = [node.id for node in nodes if node.state == SILENT]
-        if silent and not verdict.works:
+        if silent and verdict.weight is Weight.DOWN:
             missing = " or node ".join(map(str, silent))
             verdict.findings.append(
                 f"This is what node {status.node_id} sees. If node {missing} runs, the network between them "
@@ -203,7 +206,7 @@ class StatusPage:
         )
 
     def _own(self, status: NodeStatus) -> Report:
-        return Report(node_of(status), self._own_write_ms)
+        return Report(view_of(status), self._own_write_ms)
 
     def _nodes(self, own: Report, status: NodeStatus) -> list[Report]:
         return self._reports.nodes(own, status.members, self._peers())

@@ -41,8 +41,9 @@ from respraft.server.cluster.consistency_check import DIGEST_BYTES, ConsistencyC
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.table import COMMANDS
 from respraft.server.pubsub.remote_subscribers import RemoteSubscribers
-from respraft.server.stats.diagnosis import UP, NodeView, judge
+from respraft.server.stats.diagnosis import judge
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.node_view import UP, NodeView
 from respraft.storage import log_record
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_memory import MemoryStateStore

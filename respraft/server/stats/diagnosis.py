@@ -1,16 +1,21 @@
 """Say what is wrong with a cluster, and what to do. `respraft status` and the status page use this module.
 
-`judge` only compares what its caller knows about the nodes. It needs no network.
+`judge` only compares what the nodes report (`node_view.py`). It needs no network. Each situation is a
+function in `_CHECKS`, or a few lines in `_weaknesses` if it concerns one node that is up.
 """
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum, auto
 from operator import attrgetter
 from typing import Final
 
 from respraft.config.values import MIB
 from respraft.engine.long_commands import WRITE
+from respraft.replica.answer import Refusal
+from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
+from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, NodeView
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
@@ -26,11 +31,6 @@ LITTLE_ROOM_BYTES: Final = 1024 * MIB
 LONG_WRITE_MS: Final = 5000
 """A long write that is older is a problem: by default, other writes get BUSY after this time."""
 
-UP: Final = "up"
-SILENT: Final = "no answer"
-STOPPED: Final = "not running"
-REFUSING: Final = "refuses login"
-
 NOT_READY: Final = {
     "loading": "is starting: it applies the entries of its log. Wait until it is ready",
     "joining": "is joining the cluster. Wait until it is ready",
@@ -45,126 +45,88 @@ NOT_READY: Final = {
 }
 """Findings for nodes that answer but do not serve clients, by state."""
 
+_REFUSALS: Final = {
+    Refusal.BUSY.name: "with BUSY, because they send more than the cluster commits "
+    "(client.in_flight_bytes_hard_max). Lower the load, or look for a slow disk or network",
+    Refusal.OUTCOME_UNKNOWN.name: "with TIMEOUT, because their writes are not applied within "
+    "client.request_timeout_ms. Look for a slow disk or network, or an overloaded host",
+    Refusal.NO_LEADER.name: "with CLUSTERDOWN, because the leader does not take their commands. Look for a "
+    "slow disk on the leader, and check the links to it",
+}
+"""Why a node that knows a leader refuses its clients, by `NodeView.refusal`."""
 
-@dataclass(frozen=True, slots=True)
-class LongCommand:
-    """A command that runs in a worker, or waits for one. It has no arguments, because anybody may see it."""
-
-    kind: str
-    """`WRITE` or `READ` of `engine/long_commands.py`."""
-    name: str
-    age_ms: int
+_RECOVER: Final = (
+    " Only if they are lost for ever, see `respraft recover`. It is dangerous: it can lose acknowledged "
+    "writes, and if these nodes still run behind a broken network, it splits the cluster in two."
+)
 
 
-@dataclass(frozen=True, slots=True)
-class NodeView:
-    """What is known of one member."""
+class Weight(IntEnum):
+    """How bad a situation is, the worst one first."""
 
-    id: int
-    address: str
-    voter: bool = True
-    state: str = SILENT
-    """UP, SILENT, STOPPED (nothing listens at the address), REFUSING, or what the node says itself."""
-    role: str = ""
-    leader: int = 0
-    """The leader that this node knows; 0: none."""
-    last_index: int = 0
-    applied_index: int = 0
-    fsync_ms: float = 0.0
-    """Usual duration of the recent writes to the log."""
-    clock_ms: int = 0
-    """Difference to the clock of the program that asks."""
-    disk_free_bytes: int = 1 << 60
-    disk_full: bool = False
-    """Whether the cluster refuses new data because this disk is nearly full."""
-    reply_ms: float = 0.0
-    version: str = ""
-    data_differs: bool = False
-    """The nodes have different data, and no majority has the same."""
-    unloadable_items: int = 0
-    """Stored users, settings and function libraries that this node cannot load."""
-    peers_down: tuple[int, ...] = ()
-    """Members that this node cannot reach."""
-    long_commands: tuple[LongCommand, ...] = ()
+    DOWN = auto()
+    NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
+    SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
+    WARNING = auto()
+    NOTE = auto()  # No problem. It changes neither the headline nor the exit code.
 
-    @property
-    def answers(self) -> bool:
-        """Whether the status of the node is known."""
-        return self.state not in (SILENT, STOPPED, REFUSING)
 
-    @property
-    def takes_part(self) -> bool:
-        """Whether the node serves clients."""
-        return self.state == UP and self.leader != 0
-
-    @property
-    def summary(self) -> str:
-        """What the node does, in a word or two."""
-        return self.state if self.state != UP else self.role if self.leader else "no leader"
+_HEADLINES: Final = {
+    Weight.DOWN: "The cluster does not work.",
+    Weight.NO_WRITES: "The cluster refuses writes.",
+    Weight.SOME_WRITES: "Not all nodes accept writes.",
+    Weight.WARNING: "The cluster works, but something is wrong.",
+    Weight.NOTE: "The cluster works.",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
     """What an operator should know first."""
 
-    works: bool
-    """Whether clients are served."""
+    weight: Weight
+    """That of the worst finding."""
     findings: list[str] = field(default_factory=list)
     """What is wrong, and what to do. The worst one comes first."""
     notes: list[str] = field(default_factory=list)
     """What is going on, and is no problem."""
 
     @property
+    def works(self) -> bool:
+        """Whether reads and writes are served."""
+        return self.weight >= Weight.WARNING
+
+    @property
     def headline(self) -> str:
         """Return the most important fact as a sentence."""
-        if not self.works:
-            return "The cluster does not work."
-        return "The cluster works, but something is wrong." if self.findings else "The cluster works."
+        return _HEADLINES[self.weight]
+
+
+class Cluster:
+    """The reports of all members, and what follows from them for every check."""
+
+    def __init__(self, nodes: Sequence[NodeView]) -> None:
+        self.nodes: Final = nodes
+        self.voters: Final = [node for node in nodes if node.voter]
+        self.majority: Final = len(self.voters) // 2 + 1
+        self.links: Final = LinkFindings(nodes)
+        self.leader, followers = _leader_of(nodes)
+        unheard = [node.id for node in self.voters if node.state == CONNECTED]
+        self.spare: Final = followers + len(unheard) - self.majority
+        """How many more voters may fail."""
+        # A leader without a quorum steps down. So a leader counts even if the tool knows none of its links.
+        self.has_quorum: Final = self.leader != 0 and (self.spare >= 0 or self.leader in unheard)
 
 
 def judge(nodes: Sequence[NodeView]) -> Verdict:
     """Say whether the cluster works, what is wrong, and what to do."""
-    voters = [node for node in nodes if node.voter]
-    majority = len(voters) // 2 + 1
-    leader, followers = _leader_of(nodes)
-    works = followers >= majority
-    spare = followers - majority
-    rest = f"and {spare} more may fail" if spare else "but no further node may fail"
-    without = f" The cluster works without it, {rest}." if works else ""
-    findings = [] if works else [_why_nothing_works(voters, majority)]
-    findings += [
-        f"The cluster refuses commands that add data, because the disk of node {node.id} is nearly full "
-        f"({node.disk_free_bytes // MIB} MiB are free). Make room on this disk, or delete keys."
-        for node in nodes
-        if node.disk_full
-    ]
-    if any(node.data_differs for node in nodes):
-        findings.append(
-            "The nodes have different data, and no majority has the same. Choose the node with the right "
-            'data: see "When nodes have different data" in docs/operating.md.'
-        )
-    if any(node.unloadable_items for node in nodes):
-        findings.append(
-            "A stored user, setting or function library cannot be loaded, and does not work. RAFT.EVENTS "
-            "names it. Set it again, or delete it."
-        )
-    for node in nodes:
-        findings += _absence(node, without if node.voter else "", works=works)
-    if works:
-        findings += _cuts(nodes, leader)
-    last_index = end_of_log(nodes)
-    for node in nodes:
-        if node.state == UP:
-            findings += _weaknesses(node, last_index)
-    notes = list(_long_reads(nodes))
-    writes = [each for node in nodes for each in node.long_commands if each.kind == WRITE]
-    if writes:
-        write = max(writes, key=attrgetter("age_ms"))
-        (findings if write.age_ms > LONG_WRITE_MS else notes).append(
-            f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
-            "Other writes wait, and then get BUSY. `RAFT.KILL` ends it and undoes it."
-        )
-    return Verdict(works, [*findings, *_wrong_clocks(nodes)], notes)
+    cluster = Cluster(nodes)
+    said = [(weight, text) for weight, check in _CHECKS for text in check(cluster)]
+    return Verdict(
+        min((weight for weight, _ in said), default=Weight.NOTE),
+        [text for weight, text in said if weight is not Weight.NOTE],
+        [text for weight, text in said if weight is Weight.NOTE],
+    )
 
 
 def end_of_log(nodes: Sequence[NodeView]) -> int:
@@ -180,8 +142,190 @@ def _leader_of(nodes: Sequence[NodeView]) -> tuple[int, int]:
     return leaders.most_common(1)[0] if leaders else (0, 0)
 
 
-def _long_reads(nodes: Sequence[NodeView]) -> Iterator[str]:
-    for node in nodes:
+# -- Whether clients are served ----------------------------------------------------------------------
+
+
+def _no_quorum(cluster: Cluster) -> Iterator[str]:
+    if cluster.has_quorum:
+        return
+    voters, links = cluster.voters, cluster.links
+    up = sum(node.state in (UP, CONNECTED) for node in voters)
+    broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(cluster, voters))
+    if up < cluster.majority:
+        missing = [node for node in voters if node.state in (SILENT, STOPPED) and node.id not in links.nodes]
+        reporters = [node for node in cluster.nodes if node.answers]
+        gone = [node for node in missing if all(node.id in each.peers_down for each in reporters)]
+        majority_is_gone = reporters and len(voters) - len(gone) < cluster.majority
+        yield (
+            f"The cluster needs {cluster.majority} of its {len(voters)} voting nodes, and has only {up}. "
+            f"Reads and writes wait.{' Start the missing nodes.' if missing else ''}"
+            f"{_RECOVER if majority_is_gone else ''}"
+        )
+    elif links.pairs and not broken:
+        yield "A majority of the nodes is up, but has no leader, because they cannot connect to each other."
+    else:
+        yield (
+            "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts "
+            f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
+            "network and the firewalls between their peer addresses."
+        )
+
+
+def _full_disks(cluster: Cluster) -> Iterator[str]:
+    """Name full disks. The other nodes know of one even if its node is down, or was removed."""
+    answering = {node.id: node for node in cluster.nodes if node.answers}
+    full = {node.id for node in answering.values() if node.disk_full}
+    full.update(each for node in answering.values() if node.takes_part for each in node.full_disks)
+    for node_id in sorted(full):
+        begin = f"The cluster refuses commands that add data, because the disk of node {node_id}"
+        if node_id in answering:
+            yield (
+                f"{begin} is nearly full ({answering[node_id].disk_free_bytes // MIB} MiB are free). Make "
+                "room on this disk, or delete keys."
+            )
+        else:
+            yield (
+                f"{begin} was nearly full when the node last reported. Without the node, this ends by itself "
+                "within a minute. Make room on its disk before you start it."
+            )
+
+
+def _long_write(cluster: Cluster, *, refuses: bool) -> Iterator[str]:
+    writes = [each for node in cluster.nodes for each in node.long_commands if each.kind == WRITE]
+    if not writes:
+        return
+    write = max(writes, key=attrgetter("age_ms"))
+    has_refused = any(node.refusal == Refusal.LONG_WRITE.name for node in cluster.nodes)
+    if refuses == (has_refused or write.age_ms > LONG_WRITE_MS):
+        yield (
+            f"A long command, {write.name}, has been running for {write.age_ms / 1000:.1f} s. Reads go on. "
+            "Other writes wait, and then get BUSY. `RAFT.KILL` ends it and undoes it."
+        )
+
+
+def _refusing_nodes(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        if node.pause_ms:
+            yield (
+                f"CLIENT PAUSE holds the writes of the clients of node {node.id} for another "
+                f"{-(-node.pause_ms // 1000)} s. `CLIENT UNPAUSE` on this node ends it."
+            )
+        if node.refusal in _REFUSALS and node.takes_part and cluster.has_quorum:
+            yield f"Node {node.id} refuses its clients {_REFUSALS[node.refusal]}."
+        if node.clients_full:
+            yield (
+                f"Node {node.id} refuses new connections, because it has `maxclients` of them. Close idle "
+                "connections, or raise client.max_clients and the limit for open files."
+            )
+
+
+# -- Members and links -------------------------------------------------------------------------------
+
+
+def _absences(cluster: Cluster) -> Iterator[str]:
+    rest = f"and {cluster.spare} more may fail" if cluster.spare > 0 else "but no further node may fail"
+    refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight < Weight.WARNING)
+    without = f" The cluster {'has a quorum' if refuses else 'works'} without it, {rest}."
+    for node in cluster.nodes:
+        yield from _absence(cluster, node, without if node.voter and cluster.has_quorum else "")
+
+
+def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
+    """Say that a node does not take part."""
+    cut_off = node.state == UP and cluster.has_quorum and not node.leader
+    if node.state == STOPPED:
+        yield (
+            f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
+            "again, the last line of its log says why."
+        )
+    elif (node.id in cluster.links.nodes and (cut_off or node.state == SILENT)) or (
+        node.id in cluster.links.misconfigured and node.state in ("refused", "joining")
+    ):
+        yield f"Node {node.id} takes no part until it can connect to the other nodes.{without}"
+    elif node.state == SILENT:
+        yield (
+            f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
+            "that the network reaches it. If so, the process or its disk hangs: restart it."
+        )
+    elif node.state not in (UP, CONNECTED):
+        yield f"Node {node.id} {NOT_READY.get(node.state, f'is not ready: {node.state}')}."
+    elif cut_off:
+        yield (
+            f"Node {node.id} runs, but it is cut off from the leader, and its clients wait.{without} Check "
+            "the network and the firewall between its peer address and the other nodes."
+        )
+
+
+def _broken_links(cluster: Cluster, nodes: Sequence[NodeView]) -> list[Pair]:
+    """Return the pairs of nodes that answer here and cannot reach each other, for no known cause."""
+    answering = {node.id for node in nodes if node.answers}
+    links = {pair_of(node.id, peer) for node in nodes for peer in node.peers_down}
+    return sorted(link for link in links - cluster.links.pairs if answering.issuperset(link))
+
+
+def _cuts(cluster: Cluster) -> Iterator[str]:
+    """Name connections that are missing between nodes that take part."""
+    with_leader = [node for node in cluster.nodes if cluster.has_quorum and node.leader == cluster.leader]
+    for node, peer in _broken_links(cluster, with_leader):
+        yield (
+            f"Nodes {node} and {peer} cannot reach each other. That does no harm as long as the leader "
+            "reaches both. Check the network and the firewalls between their peer addresses."
+        )
+
+
+def _suspects(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        if node.suspect:
+            yield (
+                f"The other nodes reach node {node.id}, but clients may not: {node.unreached}. Check this "
+                "node and its client port."
+            )
+
+
+def _upgrade(cluster: Cluster) -> Iterator[str]:
+    """Say that an upgrade is unfinished. That is no problem: a script may wait for exit code 0 in it."""
+    by_version: dict[str, list[int]] = defaultdict(list)
+    for node in cluster.nodes:
+        if node.version:
+            by_version[node.version].append(node.id)
+    level = level_of(cluster.nodes)
+    supported = [node.level_max for node in cluster.nodes if node.level_max]
+    if len(by_version) > 1:
+        versions = "; ".join(f"{version} on {named(nodes)}" for version, nodes in sorted(by_version.items()))
+        stays = (
+            f" Until then, the feature level stays at {level}." if level < max(supported, default=0) else ""
+        )
+        yield f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}"
+    elif 0 < level < min(supported, default=0):
+        yield (
+            f"An upgrade is unfinished: the feature level is {level}. It rises to {min(supported)} when all "
+            "members run this version and are connected to the leader."
+        )
+
+
+def level_of(nodes: Sequence[NodeView]) -> int:
+    """Return the feature level of the cluster; 0 if no node reports it."""
+    return max((node.level for node in nodes), default=0)
+
+
+# -- Data and hosts ----------------------------------------------------------------------------------
+
+
+def _data(cluster: Cluster) -> Iterator[str]:
+    if any(node.data_differs for node in cluster.nodes):
+        yield (
+            "The nodes have different data, and no majority has the same. Choose the node with the right "
+            'data: see "When nodes have different data" in docs/operating.md.'
+        )
+    if any(node.unloadable_items for node in cluster.nodes):
+        yield (
+            "A stored user, setting or function library cannot be loaded, and does not work. RAFT.EVENTS "
+            "names it. Set it again, or delete it."
+        )
+
+
+def _long_reads(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
         for read in node.long_commands:
             if read.kind != WRITE:
                 yield (
@@ -190,58 +334,11 @@ def _long_reads(nodes: Sequence[NodeView]) -> Iterator[str]:
                 )
 
 
-def _why_nothing_works(voters: Sequence[NodeView], majority: int) -> str:
-    up = sum(node.state == UP for node in voters)
-    if up < majority:
-        return (
-            f"The cluster needs {majority} of its {len(voters)} voting nodes, and has only {up}. Reads and "
-            "writes wait. Start the missing nodes. If they are lost for ever, see `respraft recover`."
-        )
-    broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(voters))
-    return (
-        "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts longer, "
-        "the nodes cannot reach each other"
-        f"{f' (nodes {broken})' if broken else ''}: check the network and the firewalls between their peer "
-        "addresses."
-    )
-
-
-def _broken_links(nodes: Sequence[NodeView]) -> list[tuple[int, int]]:
-    """Return the pairs of nodes that answer here and cannot reach each other."""
-    answering = {node.id for node in nodes if node.answers}
-    links = {(min(node.id, peer), max(node.id, peer)) for node in nodes for peer in node.peers_down}
-    return sorted(link for link in links if answering.issuperset(link))
-
-
-def _absence(node: NodeView, without: str, *, works: bool) -> Iterator[str]:
-    """Say that a node does not take part."""
-    if node.state == STOPPED:
-        yield (
-            f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
-            "again, the last line of its log says why."
-        )
-    elif node.state == SILENT:
-        yield (
-            f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
-            "that the network reaches it. If so, the process or its disk hangs: restart it."
-        )
-    elif node.state != UP:
-        yield f"Node {node.id} {NOT_READY.get(node.state, f'is not ready: {node.state}')}."
-    elif works and not node.leader:
-        yield (
-            f"Node {node.id} runs, but it is cut off from the leader, and its clients wait.{without} Check "
-            "the network and the firewall between its peer address and the other nodes."
-        )
-
-
-def _cuts(nodes: Sequence[NodeView], leader: int) -> Iterator[str]:
-    """Name connections that are missing between nodes that take part."""
-    with_leader = [node for node in nodes if node.leader == leader]
-    for node, peer in _broken_links(with_leader):
-        yield (
-            f"Nodes {node} and {peer} cannot reach each other. The cluster works as long as the leader "
-            "reaches both. Check the network and the firewalls between their peer addresses."
-        )
+def _weak_nodes(cluster: Cluster) -> Iterator[str]:
+    last_index = end_of_log(cluster.nodes)
+    for node in cluster.nodes:
+        if node.state == UP:
+            yield from _weaknesses(node, last_index)
 
 
 def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
@@ -284,3 +381,22 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
                 f"The clock of node {node.id} is {abs(difference_ms) / 1000:.0f} s "
                 f"{'ahead of' if difference_ms > 0 else 'behind'} the others. {remedy} its host."
             )
+
+
+_CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
+    (Weight.DOWN, _no_quorum),
+    (Weight.NO_WRITES, _full_disks),
+    (Weight.NO_WRITES, lambda cluster: _long_write(cluster, refuses=True)),
+    (Weight.SOME_WRITES, _refusing_nodes),
+    (Weight.WARNING, _data),
+    (Weight.WARNING, lambda cluster: cluster.links),
+    (Weight.WARNING, _absences),
+    (Weight.WARNING, _cuts),
+    (Weight.WARNING, _suspects),
+    (Weight.WARNING, _weak_nodes),
+    (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
+    (Weight.NOTE, _long_reads),
+    (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
+    (Weight.NOTE, _upgrade),
+)
+"""What each function says is shown in this order."""

@@ -12,8 +12,10 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.long_commands import READ, WRITE, name_of
 from respraft.node.node import ConsensusNode
+from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import NOBODY, Index, NodeId, Term
@@ -21,13 +23,16 @@ from respraft.raft.ready import RaftStatus, Role
 from respraft.replica.conf_change import next_id, outcome_of
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
-from respraft.server.stats.diagnosis import LongCommand
 from respraft.server.stats.disk import free_bytes_of
+from respraft.server.stats.node_view import LinkFailure, LongCommand, NodeView
+from respraft.version import VERSION
 
 READY_ENTRIES_MAX: Final = 1000
 """A node with more committed entries that are not applied is not ready, because its reads would wait."""
 
 LONG_COMMANDS_SHOWN: Final = 8
+
+DETAIL_CHARACTERS_MAX: Final = 400
 
 
 class NodeState(StrEnum):
@@ -127,6 +132,10 @@ class NodeStatus:
     """Batches that were sent to a leader and are not applied yet."""
     long_commands: tuple[LongCommand, ...] = ()
     """The long write, and the oldest long reads of this node."""
+    link_failures: tuple[LinkFailure, ...] = ()
+    """Also before the cluster has formed, when there are no members."""
+    peer_tls: str = ""
+    origin: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -191,7 +200,8 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
     state = replica.status()
     raft = state.raft
     log = node.log_store.status()
-    members = _members(raft, node.network.status(), node.node_id)
+    peers = node.network.status()
+    members = _members(raft, peers, node.node_id)
     leader = next((member.client for member in members if member.id == raft.leader), None)
     return NodeStatus(
         node_id=node.node_id,
@@ -229,6 +239,36 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         proxy_reqs=replica.counters.forwards_sent,
         proxy_outstanding_reqs=0 if raft.role is Role.LEADER else state.outstanding,
         long_commands=tuple(long_commands_of(state)[:LONG_COMMANDS_SHOWN]),
+        link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
+        peer_tls=node.config.peer.tls,
+        origin=raft.configuration.origin if raft.configuration is not None else 0,
+    )
+
+
+def view_of(status: NodeStatus) -> NodeView:
+    """Return what a node reports about itself."""
+    return NodeView(
+        id=status.node_id,
+        address="",
+        state=status.state.value,
+        role=status.role.value,
+        leader=status.leader_id,
+        last_index=status.last_index,
+        applied_index=status.applied_index,
+        fsync_ms=status.fsync_recent_us / 1000,
+        clock_ms=status.clock_ms,
+        disk_free_bytes=status.disk_free_bytes,
+        disk_full=status.disk_full,
+        version=VERSION,
+        data_differs=status.data_differs,
+        unloadable_items=status.unloadable_items,
+        peers_down=tuple(member.id for member in status.members if not member.connected),
+        long_commands=status.long_commands,
+        link_failures=status.link_failures,
+        peer_tls=status.peer_tls,
+        origin=status.origin,
+        level=status.feature_level,
+        level_max=FEATURE_LEVEL,
     )
 
 
@@ -290,6 +330,11 @@ def _members(
             )
         )
     return tuple(members)
+
+
+def _link_failure(peer: PeerStatus) -> LinkFailure:
+    detail = peer.refusal[:DETAIL_CHARACTERS_MAX] if peer.cause == Cause.REFUSED else ""
+    return LinkFailure(peer.peer, peer.cause, detail)
 
 
 def _node_state(node: ConsensusNode[Any], state: ReplicaStatus) -> NodeState:

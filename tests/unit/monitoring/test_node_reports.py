@@ -5,9 +5,10 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from respraft.monitoring.node_reports import FRESH_S, NODES_MAX, REPORTS_BYTES_MAX, Report, Reports, node_of
+from respraft.monitoring.node_reports import FRESH_S, NODES_MAX, REPORTS_BYTES_MAX, Report, Reports
 from respraft.peer.interface import PeerStatus
-from respraft.server.stats.diagnosis import SILENT, STOPPED, UP, NodeView
+from respraft.server.stats.node_view import SILENT, STOPPED, UP, NodeView
+from respraft.server.stats.status import view_of
 from tests.unit.server.commands.fakes import STATUS, member
 
 MEMBERS = [member(1), member(2), member(3)]
@@ -175,7 +176,7 @@ def test_an_invalid_bus_message_is_refused(data: bytes) -> None:
 
 
 def test_a_report_has_what_the_node_knows_about_itself() -> None:
-    node = node_of(replace(STATUS, fsync_recent_us=1500, data_differs=True))
+    node = view_of(replace(STATUS, fsync_recent_us=1500, data_differs=True))
     assert (node.id, node.state, node.role, node.leader) == (1, UP, "leader", 1)
     assert (node.last_index, node.applied_index, node.fsync_ms) == (42, 40, 1.5)
     assert node.peers_down == (3,)

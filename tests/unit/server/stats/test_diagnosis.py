@@ -1,10 +1,27 @@
 """What `respraft status` and the status page say about prepared situations."""
 
+import re
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
-from respraft.server.stats.diagnosis import REFUSING, SILENT, STOPPED, UP, LongCommand, NodeView, judge
+from respraft.peer.failure import Cause
+from respraft.server.stats.diagnosis import judge
+from respraft.server.stats.link_findings import LinkFindings
+from respraft.server.stats.node_view import (
+    CONNECTED,
+    REFUSING,
+    SILENT,
+    STOPPED,
+    UP,
+    LinkFailure,
+    LongCommand,
+    NodeView,
+)
+
+REFUSES = "The cluster refuses writes."
+NOT_ALL = "Not all nodes accept writes."
 
 NODES = [
     NodeView(
@@ -50,11 +67,6 @@ def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
         ({"leader": 0}, "Node 3 runs, but it is cut off from the leader", "Check the network"),
         ({"peers_down": (2,)}, "Nodes 2 and 3 cannot reach each other", "Check the network"),
         ({"disk_free_bytes": 500 << 20}, "Only 500 MiB are free on the disk of node 3", "Make room"),
-        (
-            {"disk_free_bytes": 5 << 20, "disk_full": True},
-            "The cluster refuses commands that add data, because the disk of node 3 is nearly full (5 MiB",
-            "Make room on this disk, or delete keys",
-        ),
         ({"fsync_ms": 200.0}, "The disk of node 3 is slow: a write takes 200 ms", "iotop"),
         ({"clock_ms": 60_000}, "The clock of node 3 is 60 s ahead of the others", "NTP"),
         ({"clock_ms": -60_000}, "The clock of node 3 is 60 s behind the others", "NTP"),
@@ -69,6 +81,90 @@ def test_each_situation_is_one_finding_with_a_remedy(
     assert finding.startswith(wrong)
     assert remedy in finding
     assert (verdict.works, verdict.headline) == (True, "The cluster works, but something is wrong.")
+
+
+@pytest.mark.parametrize(
+    ("changes", "headline", "cause"),
+    [
+        ({"disk_free_bytes": 5 << 20, "disk_full": True}, REFUSES, "disk of node 3 is nearly full (5 MiB"),
+        ({"full_disks": (2,)}, REFUSES, "disk of node 2 was nearly full"),
+        ({"full_disks": (9,)}, REFUSES, "disk of node 9 was nearly full"),
+        ({"long_commands": (LongCommand("write", "SORT", 6000),)}, REFUSES, "SORT"),
+        ({"long_commands": (LongCommand("write", "SORT", 90),), "refusal": "LONG_WRITE"}, REFUSES, "SORT"),
+        ({"pause_ms": 1}, NOT_ALL, "CLIENT PAUSE holds the writes of the clients of node 3 for another 1 s"),
+        ({"refusal": "BUSY"}, NOT_ALL, "Node 3 refuses its clients with BUSY"),
+        ({"refusal": "OUTCOME_UNKNOWN"}, NOT_ALL, "Node 3 refuses its clients with TIMEOUT"),
+        ({"refusal": "NO_LEADER"}, NOT_ALL, "Node 3 refuses its clients with CLUSTERDOWN"),
+        ({"clients_full": True}, NOT_ALL, "Node 3 refuses new connections"),
+    ],
+)
+def test_nothing_says_works_while_writes_are_refused(
+    changes: dict[str, Any], headline: str, cause: str
+) -> None:
+    verdict = judge([NODES[0], replace(NODES[1], state=STOPPED), replace(NODES[2], **changes)])
+    assert (verdict.works, verdict.headline) == (False, headline)
+    assert cause in verdict.findings[0]
+    assert "works" not in " ".join(verdict.findings)
+
+
+def failing(node: NodeView, cause: str, *peers: int) -> NodeView:
+    return replace(node, peers_down=peers, link_failures=tuple(LinkFailure(peer, cause) for peer in peers))
+
+
+@pytest.mark.parametrize(
+    "cause", [each for each in Cause if each not in (Cause.NO_ANSWER, Cause.PORT_CLOSED)]
+)
+def test_a_known_cause_is_blamed_neither_on_the_network_nor_on_lost_nodes(cause: Cause) -> None:
+    majority = [failing(node, cause, 3) for node in NODES[:2]]
+    alone = failing(replace(NODES[2], leader=0), cause, 1, 2)
+    silent = [NodeView(node.id, node.address) for node in NODES]
+    leaderless = [failing(replace(node, leader=0), cause, *{1, 2, 3} - {node.id}) for node in NODES]
+    views = [[*majority, alone], [*majority, silent[2]], [*silent[:2], alone], leaderless]
+    for nodes, works in zip(views, (True, True, False, False), strict=True):
+        verdict = judge(nodes)
+        assert verdict.works == works
+        assert next(iter(LinkFindings(nodes))) in verdict.findings
+        assert not re.search("firewall|network|recover|Start", " ".join(verdict.findings))
+
+
+def test_the_node_that_knows_the_cause_is_believed() -> None:
+    nodes = [failing(node, Cause.CERTIFICATE_EXPIRED, 3) for node in NODES[:2]]
+    cause, absence = judge([*nodes, failing(replace(NODES[2], leader=0), Cause.CLOSED, 1, 2)]).findings
+    assert cause.startswith("The TLS certificate of node 3 has expired")
+    assert absence.startswith("Node 3 takes no part")
+
+
+def test_a_new_node_with_a_wrong_secret_is_not_told_to_repair_its_data() -> None:
+    findings = judge([failing(replace(NODES[2], state="refused", leader=0), Cause.SECRET, 1, 2)]).findings
+    assert "The cluster secrets of node 3 and nodes 1 and 2 differ" in findings[1]
+    assert "repair" not in " ".join(findings)
+
+
+@pytest.mark.parametrize(
+    ("down", "others", "advised"),
+    [
+        ((2, 3), (STOPPED, SILENT), True),
+        ((), (SILENT, SILENT), False),
+        ((3,), ("loading", STOPPED), False),
+        ((3,), (CONNECTED, STOPPED), False),
+        ((2, 3), (REFUSING, STOPPED), False),
+    ],
+)
+def test_recover_is_named_only_if_the_nodes_miss_a_majority(
+    down: tuple[int, ...], others: tuple[str, str], *, advised: bool
+) -> None:
+    rest = [NodeView(number, "", state=state) for number, state in enumerate(others, 2)]
+    said = " ".join(judge([replace(NODES[0], leader=0, peers_down=down), *rest]).findings)
+    assert ("respraft recover" in said, "can lose acknowledged writes" in said) == (advised, advised)
+
+
+def test_an_unfinished_upgrade_is_a_note() -> None:
+    new = [replace(node, version="0.3.0", level=2, level_max=3) for node in NODES]
+    verdict = judge([*new[:2], replace(new[2], version="0.2.0", level_max=2)])
+    assert not verdict.findings
+    assert verdict.notes[0].startswith("An upgrade is unfinished: 0.2.0 on node 3; 0.3.0 on nodes 1 and 2.")
+    assert "the feature level is 2. It rises to 3" in judge(new).notes[0]
+    assert not judge([replace(node, level=3) for node in new]).notes
 
 
 def test_five_nodes_can_lose_another_one() -> None:

@@ -1,0 +1,108 @@
+"""What a node reports about itself to the other nodes and to `respraft status`. `diagnosis.py` judges it.
+
+Nodes of different releases exchange these classes. So a field keeps its name and type, and a new field has a
+default that means "nothing is wrong". `status.view_of` fills the fields.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+UP: Final = "up"
+SILENT: Final = "no answer"
+STOPPED: Final = "not running"
+REFUSING: Final = "refuses login"
+CONNECTED: Final = "connected"
+"""Other nodes have a link to it, but there is no report: it has just started, or its release passes none
+on."""
+
+
+@dataclass(frozen=True, slots=True)
+class LongCommand:
+    """A command that runs in a worker, or waits for one. It has no arguments, because anybody may see it."""
+
+    kind: str
+    """`WRITE` or `READ` of `engine/long_commands.py`."""
+    name: str
+    age_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class LinkFailure:
+    """Why a node cannot connect to a peer."""
+
+    peer: int
+    cause: str
+    """A value of `peer.failure.Cause`."""
+    detail: str = ""
+    """The text of a refusal that has no cause of its own. Only for users who may see events."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeView:
+    """What is known of one member."""
+
+    id: int
+    address: str
+    voter: bool = True
+    state: str = SILENT
+    """UP, SILENT, STOPPED (nothing listens at the address), REFUSING, CONNECTED, or what the node says
+    itself."""
+    role: str = ""
+    leader: int = 0
+    """The leader that this node knows; 0: none."""
+    last_index: int = 0
+    applied_index: int = 0
+    fsync_ms: float = 0.0
+    """Usual duration of the recent writes to the log."""
+    clock_ms: int = 0
+    """Difference to the clock of the program that asks."""
+    disk_free_bytes: int = 1 << 60
+    disk_full: bool = False
+    """Whether the cluster refuses new data because this disk is nearly full."""
+    reply_ms: float = 0.0
+    version: str = ""
+    data_differs: bool = False
+    """The nodes have different data, and no majority has the same."""
+    unloadable_items: int = 0
+    """Stored users, settings and function libraries that this node cannot load."""
+    peers_down: tuple[int, ...] = ()
+    """Members that this node cannot reach."""
+    long_commands: tuple[LongCommand, ...] = ()
+    link_failures: tuple[LinkFailure, ...] = ()
+    peer_tls: str = ""
+    """The setting `peer.tls`."""
+    origin: int = 0
+    """Tells clusters of the same name apart (`Configuration.origin`)."""
+    level: int = 0
+    """The feature level of the cluster, as this node knows it."""
+    level_max: int = 0
+    """The feature level that its release supports."""
+    full_disks: tuple[int, ...] = ()
+    """The nodes for whose disks this node refuses commands that add data."""
+    pause_ms: int = 0
+    """How much longer CLIENT PAUSE lasts."""
+    refusal: str = ""
+    """Why it has just refused its clients (`refusals.py`): the name of a `Refusal`."""
+    clients_full: bool = False
+    """It refuses new connections."""
+    age_ms: int = 0
+    """The age of this report, if another node has passed it on."""
+    unreached: str = ""
+    """Why `respraft status` could not ask the node itself, although the other nodes reach it."""
+    suspect: bool = False
+    """The node may be at fault for `unreached`, and not the place where `respraft status` runs."""
+
+    @property
+    def answers(self) -> bool:
+        """Whether the status of the node is known."""
+        return self.state not in (SILENT, STOPPED, REFUSING, CONNECTED)
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether the node serves clients, as far as anybody knows."""
+        return self.state == CONNECTED or (self.state == UP and self.leader != 0)
+
+    @property
+    def summary(self) -> str:
+        """What the node does, in a word or two."""
+        return self.state if self.state != UP else self.role if self.leader else "no leader"
