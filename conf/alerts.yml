@@ -81,6 +81,16 @@ groups:
             There was no leader for longer than client.park_ms, long commands have held up the writes, or clients send
             more than the nodes can take (client.in_flight_bytes_hard_max).
 
+      - alert: RespraftWritesBlocked
+        expr: max by (job, cause) (respraft_writes_blocked) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: writes are refused or held ({{ $labels.cause }})"
+          description: >-
+            `respraft status` names the node. With disk_full, commands that add data get OOM: make room on its disk, or
+            delete keys. With client_pause, the writes of its clients wait: send it CLIENT UNPAUSE.
+
       - alert: RespraftSlowWrites
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
         for: 10m
@@ -154,7 +164,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not connected to peer {{ $labels.peer }}"
           description: >-
-            If the peer is up, check the network between the nodes. The log says if the peer refuses this node.
+            `respraft status` names the cause. If there is none and the peer is up, check the network between the nodes.
+
+      - alert: RespraftPeerMisconfigured
+        expr: respraft_peer_failing{cause!~"no_answer|port_closed"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot connect to peer {{ $labels.peer }} ({{ $labels.cause }})"
+          description: >-
+            The cause is a setting, a certificate or a version, and not a firewall. The cluster tolerates one failure
+            fewer. `respraft status` says what to do.
+
+      - alert: RespraftUpgradeUnfinished
+        expr: max by (job) (respraft_feature_level{kind="supported"}) - max by (job) (respraft_feature_level{kind="used"}) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: an upgrade has been unfinished for 6 hours"
+          description: >-
+            A member is down or runs an older release, so new commands and fixes are not in effect. `respraft status`
+            shows the version of each node.
 
       - alert: RespraftSnapshotFails
         expr: increase(respraft_snapshots_total{outcome="failed"}[15m]) > 2

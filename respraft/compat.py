@@ -20,6 +20,9 @@ FEATURE_LEVEL: Final = 3
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
+VERSION_OF_LEVEL: Final = {1: "0.1.0", 2: "0.2.0"}
+"""For the status: the releases whose nodes tell their peers only their feature level, not their version."""
+
 LONG_COMMANDS_LEVEL: Final = 3
 """From this level on, a node accepts commands and transactions that only a worker can run."""
 

@@ -16,6 +16,7 @@ from respraft.engine.acl_users import Users
 from respraft.engine.batch import by_columns, with_first_subcommand
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Args, Definition
+from respraft.engine.disk_full import full_node
 from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
 from respraft.engine.long_commands import WRITE, Stopwatch, count_dropped, error_of
@@ -337,6 +338,11 @@ class KeyspaceMachine:
     def is_disk_full(self, node_id: int) -> bool:
         """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""
         return b"%d" % node_id in self._keyspace.shortages
+
+    def full_disks(self, log_time_ms: int) -> tuple[int, ...]:
+        """Return the node for whose disk an entry of this time refuses commands that add data, if any."""
+        node = full_node(self._keyspace.shortages, log_time_ms)
+        return () if node is None else (int(node),)
 
     def next_expiry(self) -> int | None:
         """Return the earliest expire time in the keyspace. It may be too early, and is never too late."""

@@ -13,6 +13,7 @@ from respraft.engine.definition import Definition
 from respraft.engine.documentation import group
 from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.monitoring.large_keys import LargeKeyMonitor
+from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import Role
@@ -21,6 +22,7 @@ from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.histograms import Buckets
+from respraft.server.stats.node_view import NodeView
 from respraft.server.stats.status import Counters, long_commands_of, size_of
 
 _OTHER: Final = "other"
@@ -103,6 +105,7 @@ class Collector:
         self._set_raft(state)
         self._set_replica(state)
         self._set_long_commands(state)
+        self._set_view(server.stats.view())
         self._set_storage()
         self._set_clients(server.stats.totals())
         peers = server.node.network.status()
@@ -164,6 +167,12 @@ class Collector:
             for outcome in OUTCOMES.values():
                 self._raise(metrics.LONG_COMMANDS.labels(kind, outcome), ended[kind, outcome])
 
+    def _set_view(self, view: NodeView) -> None:
+        metrics.FEATURE_LEVEL.labels("used").set(view.level)
+        metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
+        metrics.WRITES_BLOCKED.labels("disk_full").set(view.takes_part and bool(view.full_disks))
+        metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
+
     def _set_storage(self) -> None:
         server = self._server
         self._raise(metrics.LOG_WRITTEN_BYTES, server.node.log_store.status().written_bytes)
@@ -199,9 +208,13 @@ class Collector:
             for gauge in (metrics.PEER_CONNECTED, metrics.PEER_ROUND_TRIP_SECONDS):
                 gauge.labels(label)  # Creates the label if it does not exist; `remove` requires it.
                 gauge.remove(label)
+            for cause in Cause:
+                metrics.PEER_FAILING.remove(label, cause.value)
 
     def _set_peer(self, label: str, peer: PeerStatus) -> None:
         metrics.PEER_CONNECTED.labels(label).set(peer.connected)
+        for cause in Cause:
+            metrics.PEER_FAILING.labels(label, cause.value).set(peer.cause == cause)
         self._raise(metrics.PEER_SENT_BYTES.labels(label), peer.bytes_sent)
         self._raise(metrics.PEER_RECEIVED_BYTES.labels(label), peer.bytes_received)
         self._raise(metrics.PEER_DROPPED.labels(label), peer.messages_dropped)

@@ -12,11 +12,12 @@ from typing import Final
 
 import msgspec
 
+from respraft.compat import VERSION_OF_LEVEL
 from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.server.runtime.bus import Send
-from respraft.server.stats.node_view import SILENT, STOPPED, NodeView
+from respraft.server.stats.node_view import CONNECTED, SILENT, STOPPED, NodeView
 from respraft.server.stats.status import MemberStatus
 
 FRESH_S: Final = 4.0
@@ -27,7 +28,7 @@ CLOCK_SAMPLES: Final = 5
 counts."""
 
 REPORTS_BYTES_MAX: Final = 64 << 10
-"""Maximum size of a bus message. It has at most one report of about 300 bytes for each member."""
+"""Maximum size of a bus message. It has at most one report of about 500 bytes for each member."""
 
 NODES_MAX: Final = 100
 """A node keeps the reports of so many others. A cluster has fewer members."""
@@ -51,7 +52,7 @@ class _Known:
 
     def __init__(self) -> None:
         self.report: Report
-        self.received_s = 0.0
+        self.made_s = 0.0
         self.own_index: Index = 0  # What this node had applied at that time.
         self.direct = False
         self.clocks_ms: deque[int] = deque(maxlen=CLOCK_SAMPLES)  # Differences to the clock of this node.
@@ -99,16 +100,18 @@ class Reports(BusReceiver):
         self._forget_old()
         found = []
         for member in members:
+            peer = peers.get(member.id)
             if member.id == own.node.id:
                 report = own
             elif member.id in self._known:
                 report = self._renewed(self._known[member.id])
             else:
-                peer = peers.get(member.id)
-                state = STOPPED if peer is not None and peer.port_closed else SILENT
+                state = _state_without_report(peer)
                 report = Report(NodeView(member.id, member.client, state=state, clock_ms=own.node.clock_ms))
             clock_ms = report.node.clock_ms - own.node.clock_ms
             node = replace(report.node, address=member.client, voter=member.voter, clock_ms=clock_ms)
+            if peer is not None and peer.level and not node.level_max:  # It runs an older release.
+                node = replace(node, level_max=peer.level, version=VERSION_OF_LEVEL.get(peer.level, ""))
             found.append(msgspec.structs.replace(report, node=node))
         return found
 
@@ -119,6 +122,8 @@ class Reports(BusReceiver):
 
     def link_down(self, peer: NodeId) -> None:
         self._linked.pop(peer, None)
+        if self._is_direct(peer):
+            del self._known[peer]  # The node may have ended.
 
     def on_bus_message(self, sender: NodeId, data: bytes) -> None:
         """Take the reports that a node sends."""
@@ -142,7 +147,8 @@ class Reports(BusReceiver):
 
     def _take(self, report: Report, *, direct: bool) -> None:
         known = self._known.setdefault(report.node.id, _Known())
-        known.report, known.direct, known.received_s = report, direct, self._monotonic_s()
+        known.report, known.direct = report, direct
+        known.made_s = self._monotonic_s() - report.node.age_ms / 1000
         known.own_index = self._applied_index()
         known.clocks_ms.append(report.node.clock_ms - self._wall_ms())
 
@@ -157,15 +163,22 @@ class Reports(BusReceiver):
             clock_ms=self._wall_ms() + max(known.clocks_ms),
             last_index=node.last_index + since,
             applied_index=node.applied_index + since,
+            age_ms=round((self._monotonic_s() - known.made_s) * 1000),
         )
         return msgspec.structs.replace(known.report, node=node)
 
     def _forget_old(self) -> None:
         oldest_s = self._monotonic_s() - FRESH_S
-        self._known = {each: known for each, known in self._known.items() if known.received_s >= oldest_s}
+        self._known = {each: known for each, known in self._known.items() if known.made_s >= oldest_s}
+
+
+def _state_without_report(peer: PeerStatus | None) -> str:
+    if peer is not None and peer.connected and peer.last_connect_age_s < FRESH_S:
+        return CONNECTED  # Its first report is not due yet.
+    return STOPPED if peer is not None and peer.port_closed else SILENT
 
 
 def _is_possible(node: NodeView) -> bool:
     """Return whether this node can calculate with the numbers of a report, and pass them on."""
-    numbers = node.last_index, node.applied_index, node.clock_ms, node.disk_free_bytes
+    numbers = node.last_index, node.applied_index, node.clock_ms, node.disk_free_bytes, node.age_ms
     return all(0 <= number <= COUNT_MAX for number in numbers)

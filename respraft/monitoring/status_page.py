@@ -34,9 +34,10 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
-from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge
-from respraft.server.stats.node_view import SILENT
-from respraft.server.stats.status import NodeStatus, readiness, view_of
+from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge, level_of
+from respraft.server.stats.link_findings import LinkFindings
+from respraft.server.stats.node_view import SILENT, NodeView
+from respraft.server.stats.status import NodeStatus, readiness
 
 PERIOD_S: Final = 1.0
 """Time between two reports to the other nodes, and between two points of the history."""
@@ -59,6 +60,8 @@ class Row(msgspec.Struct):
     id: NodeId
     address: str
     state: str
+    version: str
+    """Empty if it is not known."""
     works: bool
     """Whether it serves clients."""
     behind: int | None
@@ -74,7 +77,9 @@ class Figures(msgspec.Struct):
     version: str
     node: NodeId
     """The node that shows the page."""
+    feature_level: int
     works: bool
+    """Whether reads and writes are served."""
     headline: str
     findings: list[str]
     notes: list[str]
@@ -98,6 +103,7 @@ class StatusPage:
         events: ClusterEvents,
         *,
         status: Callable[[], NodeStatus],
+        view: Callable[[], NodeView],
         peers: Callable[[], Mapping[NodeId, PeerStatus]],
         ready: Callable[[], tuple[bool, str]],
         writes: Callable[[], int],
@@ -110,6 +116,7 @@ class StatusPage:
             reports: What the nodes know of each other.
             events: What the nodes have logged.
             status: Returns the status of this node.
+            view: Returns what this node reports about itself.
             peers: Returns how this node sees its links.
             ready: Returns whether this node serves clients, and the reason.
             writes: Returns how many writes this node has applied.
@@ -119,6 +126,7 @@ class StatusPage:
         self._reports = reports
         self._events = events
         self._status = status
+        self._view = view
         self._peers = peers
         self._ready = ready
         self._writes = writes
@@ -143,13 +151,21 @@ class StatusPage:
         answered = count - count_then
         self._own_write_ms = 1000 * (total_s - total_then_s) / answered if answered else 0.0
         status = self._status()
-        own = self._own(status)
+        own = self._own()
         self._reports.send(own)
         self._events.send()
         slowest_ms = max(report.write_ms for report in [own, *self._nodes(own, status)])
         rate = (writes - writes_then) / (now_s - then_s)
         self._history.append((round(rate), round(slowest_ms, 2) or None))
         self._made.clear()
+
+    def nodes(self) -> list[NodeView]:
+        """Return the reports of all members, and of this node even if it is none."""
+        own, status = self._own(), self._status()
+        nodes = [report.node for report in self._nodes(own, status)]
+        if all(node.id != status.node_id for node in nodes):
+            nodes.append(replace(own.node, voter=not nodes, clock_ms=0))
+        return nodes
 
     def html(self) -> tuple[bytes, str]:
         return _page()
@@ -165,24 +181,26 @@ class StatusPage:
 
     def _figures(self, *, everything: bool) -> Figures:
         status = self._status()
-        nodes = [report.node for report in self._nodes(self._own(status), status)]
-        if not everything:
-            nodes = [replace(node, address=_HIDDEN) for node in nodes]
-        verdict = (
-            judge(nodes) if nodes else Verdict(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
-        )
+        nodes = self.nodes() if everything else [_hidden(node) for node in self.nodes()]
+        if status.members or status.link_failures:
+            verdict = judge(nodes)
+        else:
+            verdict = Verdict(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
+        explained = LinkFindings(nodes).nodes
         silent = [node.id for node in nodes if node.state == SILENT]
         if silent and verdict.weight is Weight.DOWN:
             missing = " or node ".join(map(str, silent))
+            broken = "" if explained.issuperset(silent) else " the network between them is broken, and"
             verdict.findings.append(
-                f"This is what node {status.node_id} sees. If node {missing} runs, the network between them "
-                "is broken, and the others may serve clients: look at their pages."
+                f"This is what node {status.node_id} sees. If node {missing} runs,{broken} the others may "
+                "serve clients: look at their pages."
             )
         last_index = end_of_log(nodes)
         return Figures(
             cluster=status.cluster_id if everything else "",
             version=build.VERSION,
             node=status.node_id,
+            feature_level=level_of(nodes),
             works=verdict.works,
             headline=verdict.headline,
             findings=verdict.findings,
@@ -192,6 +210,7 @@ class StatusPage:
                     id=node.id,
                     address=node.address if everything else "",
                     state=node.summary,
+                    version=node.version,
                     works=node.takes_part,
                     behind=max(0, last_index - node.applied_index) if node.answers else None,
                     disk_ms=round(node.fsync_ms, 1) if node.answers else None,
@@ -205,11 +224,17 @@ class StatusPage:
             events=self._events.last(status.node_id, [node.id for node in nodes]) if everything else None,
         )
 
-    def _own(self, status: NodeStatus) -> Report:
-        return Report(view_of(status), self._own_write_ms)
+    def _own(self) -> Report:
+        return Report(self._view(), self._own_write_ms)
 
     def _nodes(self, own: Report, status: NodeStatus) -> list[Report]:
         return self._reports.nodes(own, status.members, self._peers())
+
+
+def _hidden(node: NodeView) -> NodeView:
+    """Return a report without what only a user may see."""
+    failures = tuple(replace(failure, detail="") for failure in node.link_failures)
+    return replace(node, address=_HIDDEN, link_failures=failures)
 
 
 class Visitors:
@@ -275,15 +300,18 @@ def page_of(server: Server) -> StatusPage:
     server.bus.receive(Topic.REPORTS, reports)
     events = ClusterEvents(server.stats.events, server.bus.sender(Topic.EVENTS))
     server.bus.receive(Topic.EVENTS, events)
-    return StatusPage(
+    page = StatusPage(
         reports,
         events,
         status=server.stats.raft_status,
+        view=server.stats.view,
         peers=server.node.network.status,
         ready=lambda: readiness(server.replica),
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
     )
+    server.stats.reports = page.nodes
+    return page
 
 
 @cache

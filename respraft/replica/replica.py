@@ -470,6 +470,11 @@ class Replica:
         return self._applier.log_time_ms
 
     @property
+    def next_log_time_ms(self) -> int:
+        """Return about the time that an entry would get now."""
+        return max(self._applier.log_time_ms, self._core.clock.now_ms())
+
+    @property
     def inherited_index(self) -> Index:
         """Return the last entry that was in the log when this process started.
 

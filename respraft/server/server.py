@@ -153,6 +153,8 @@ class Server:
         )
         self.gate = Gate(self.config.client, self.table, self.accounts)
         self.pause = Pause(self._loop, self.clients.renew_checks)
+        self.stats.pause_s = self.pause.remaining_s
+        self.stats.clients_full = lambda: len(self.clients.by_id) >= self.config.client.max_clients
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
         self.watches = WatchedKeys(
             self.effects,
@@ -292,7 +294,8 @@ class Server:
         return self.replica.gate.is_closed
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
-        """Return the error reply for refused commands."""
+        """Return the error reply for refused commands, and note the refusal for the status."""
+        self.stats.refusal.note(refusal)
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
             return diverged()
         refused = self.replica.status().refused if refusal is Refusal.NO_CLUSTER else None

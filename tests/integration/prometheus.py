@@ -19,7 +19,7 @@ from tests.integration.ports import LOOPBACK, free_ports
 _ALERTS: Final = REPOSITORY / "conf/alerts.yml"
 
 _CONFIGURATION: Final = """\
-global: {{scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}}
+global: {{scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 250ms}}
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: respraft
@@ -66,6 +66,7 @@ def prometheus(cluster: Cluster, directory: Path) -> Iterator[Prometheus]:
                 "prometheus",
                 f"--config.file={directory / 'prometheus.yml'}",
                 f"--storage.tsdb.path={directory / 'data'}",
+                "--scrape.discovery-reload-interval=100ms",
                 f"--web.listen-address={LOOPBACK}:{port}",
             ],
             stdout=output,

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeAlias
 
 import pytest
 
-from respraft.cli.status import survey
+from respraft.cli.survey import survey
 from respraft.net.client import parse_server
 from respraft.server.stats.diagnosis import judge
 from tests.integration.cluster import PATIENT, STEADY, Cluster, merged

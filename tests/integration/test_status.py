@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from respraft.cli.status import survey, survey_any
+from respraft.cli.survey import survey, survey_any
 from respraft.net.client import parse_server
 from respraft.server.stats.diagnosis import judge
 from tests.chaos.proxy import Proxy, Rule

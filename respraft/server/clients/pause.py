@@ -65,6 +65,10 @@ class Pause:
     def __len__(self) -> int:
         return len(self._held)
 
+    def remaining_s(self) -> float:
+        """Return how much longer the pause lasts; 0 without one."""
+        return 0.0 if self._timer is None else max(0.0, self._timer.when() - self._loop.time())
+
     def begin(self, seconds: float, *, everything: bool) -> None:
         """Pause commands that write, or everything. A pause becomes stricter and longer, and never less."""
         end_s = self._loop.time() + seconds

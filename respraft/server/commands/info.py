@@ -12,6 +12,8 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import msgspec
+
 from respraft import version
 from respraft.config import parse_address
 from respraft.config.memory import resident_bytes
@@ -41,11 +43,12 @@ def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     wanted = {arg.lower() for arg in args[1:]}
     everything = not wanted or not wanted.isdisjoint(_ALL)
     details = not wanted.isdisjoint((b"all", b"everything"))
+    sections = [*_SECTIONS, ("Reports", _reports)] if b"reports" in wanted else _SECTIONS
     return Verbatim(
         "txt",
         "\r\n".join(
             _section(title, fields(server))
-            for title, fields in _SECTIONS
+            for title, fields in sections
             if (details if title in _DETAILS else everything) or title.lower().encode("ascii") in wanted
         ).encode("utf-8", "surrogateescape"),  # Scripts choose the codes of their errors.
     )
@@ -367,6 +370,11 @@ def _raft(server: ServerView) -> Fields:
     for number, long in enumerate(status.long_commands):
         fields[f"long_command{number}"] = f"kind={long.kind},name={long.name},age_ms={long.age_ms}"
     return {f"raft_{name}": value for name, value in fields.items()}
+
+
+def _reports(server: ServerView) -> Fields:
+    """Return what `respraft status` judges, as JSON. Only who names this section gets it."""
+    return {f"report_{node.id}": msgspec.json.encode(node).decode() for node in server.stats.reports()}
 
 
 def _raft_member(member: MemberStatus) -> str:

@@ -151,7 +151,9 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
     voters, links = cluster.voters, cluster.links
     up = sum(node.state in (UP, CONNECTED) for node in voters)
     broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(cluster, voters))
-    if up < cluster.majority:
+    if len(cluster.nodes) == 1 and cluster.nodes[0].state in ("joining", "refused"):
+        yield f"Node {cluster.nodes[0].id} belongs to no cluster yet. A first start needs all members."
+    elif up < cluster.majority:
         missing = [node for node in voters if node.state in (SILENT, STOPPED) and node.id not in links.nodes]
         reporters = [node for node in cluster.nodes if node.answers]
         gone = [node for node in missing if all(node.id in each.peers_down for each in reporters)]

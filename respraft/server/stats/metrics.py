@@ -72,6 +72,13 @@ VOTERS: Final = Gauge(
     "Members with a vote. More than half of them must be up, or the cluster cannot serve clients.",
     registry=REGISTRY,
 )
+FEATURE_LEVEL: Final = Gauge(
+    "respraft_feature_level",
+    "The feature level that the cluster uses ('used'), and the highest one of this node's release "
+    "('supported'). They differ while an upgrade is unfinished.",
+    ["kind"],
+    registry=REGISTRY,
+)
 MEMBERSHIP_CHANGING: Final = Gauge(
     "respraft_membership_changing",
     "1 while a change of members is in progress. If this takes minutes, a new node is down or cannot catch "
@@ -148,6 +155,13 @@ PROPOSALS_COMMITTED: Final = PROPOSALS.labels("committed")
 PROPOSALS_REFUSED: Final = PROPOSALS.labels("refused")
 PROPOSALS_LOST: Final = PROPOSALS.labels("lost")
 
+WRITES_BLOCKED: Final = Gauge(
+    "respraft_writes_blocked",
+    "1 while this node serves no writes although it may be ready. 'disk_full': commands that add data get "
+    "OOM, because the disk of a node is nearly full. 'client_pause': writes wait for the end of CLIENT PAUSE.",
+    ["cause"],
+    registry=REGISTRY,
+)
 BATCH_COMMANDS: Final = Histogram(
     "respraft_batch_commands",
     "Number of writes in a batch. It grows with the load, so that one fsync serves many clients.",
@@ -381,6 +395,12 @@ PEER_CONNECTED: Final = Gauge(
     "respraft_peer_connected",
     "1 while this node is connected to the peer. Each node connects to every other one.",
     ["peer"],
+    registry=REGISTRY,
+)
+PEER_FAILING: Final = Gauge(
+    "respraft_peer_failing",
+    "1 if this node's last attempt to connect to the peer has failed for this cause (see RAFT.STATUS).",
+    ["peer", "cause"],
     registry=REGISTRY,
 )
 PEER_SENT_BYTES: Final = Counter(

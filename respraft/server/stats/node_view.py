@@ -1,7 +1,7 @@
 """What a node reports about itself to the other nodes and to `respraft status`. `diagnosis.py` judges it.
 
 Nodes of different releases exchange these classes. So a field keeps its name and type, and a new field has a
-default that means "nothing is wrong". `status.view_of` fills the fields.
+default that means "nothing is wrong". `Stats.view` fills the fields.
 """
 
 from dataclasses import dataclass
@@ -82,7 +82,7 @@ class NodeView:
     pause_ms: int = 0
     """How much longer CLIENT PAUSE lasts."""
     refusal: str = ""
-    """Why it has just refused its clients (`refusals.py`): the name of a `Refusal`."""
+    """Why it has just refused its clients (`recent_refusal.py`): the name of a `Refusal`."""
     clients_full: bool = False
     """It refuses new connections."""
     age_ms: int = 0

@@ -2,7 +2,7 @@
 
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,7 +14,9 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.node_view import NodeView
 from respraft.server.stats.rates import Rates
+from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.slowlog import SlowLog
 from respraft.server.stats.status import (
     Counters,
@@ -23,6 +25,7 @@ from respraft.server.stats.status import (
     SnapshotStatus,
     node_status,
     size_of,
+    view_of,
 )
 
 
@@ -62,6 +65,15 @@ class Stats:
         self.rates = Rates(self.totals, time.monotonic)
         self.data_differs: Callable[[], bool] = lambda: False
         """Tells whether the nodes have different data, and no majority has the same."""
+        self.pause_s: Callable[[], float] = lambda: 0.0
+        """Returns how much longer CLIENT PAUSE lasts."""
+        self.clients_full: Callable[[], bool] = lambda: False
+        """Tells whether a new connection would be refused."""
+        self.reports: Callable[[], Sequence[NodeView]] = lambda: [self.view()]
+        """Returns the report of this node, and those that it has of the other members."""
+        self.refusal = RecentRefusal(
+            time.monotonic, lambda: (node.replica.counters.own_batches, node.replica.leader)
+        )
 
     def uptime_s(self) -> float:
         return time.monotonic() - self._started_s
@@ -74,6 +86,17 @@ class Stats:
         """Return the state of this node, and of the cluster as this node sees it."""
         return node_status(
             self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
+        )
+
+    def view(self) -> NodeView:
+        """Return what this node reports about itself."""
+        keyspace = self._keyspace
+        return replace(
+            view_of(self.raft_status()),
+            full_disks=keyspace.full_disks(self._node.replica.next_log_time_ms) if keyspace else (),
+            pause_ms=round(self.pause_s() * 1000),
+            refusal=self.refusal.name,
+            clients_full=self.clients_full(),
         )
 
     def snapshots(self) -> list[SnapshotStatus]:

@@ -21,6 +21,7 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.stats import metrics
 from respraft.server.stats.events import EventLog
+from respraft.server.stats.status import view_of
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.server.commands.fakes import STATUS, ignore, make_accounts, member
 
@@ -37,6 +38,7 @@ class Page:
             Reports(lambda _to, _data: None, applied_index=lambda: self.status.applied_index),
             ClusterEvents(self.log, lambda _to, _data: None),
             status=lambda: self.status,
+            view=lambda: view_of(self.status),
             peers=dict,
             ready=lambda: (False, "belongs to no cluster"),
             writes=lambda: self.writes,

@@ -34,9 +34,12 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_connected_clients",
     "respraft_long_commands_running",
     "respraft_peer_connected",
+    "respraft_peer_failing",
+    "respraft_writes_blocked",
+    "respraft_feature_level",
     "respraft_build_info",
 }
-LABELS = {"family", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS = {"cause", "family", "kind", "outcome", "part", "peer", "version", "le"}
 
 
 @pytest.fixture

@@ -1,0 +1,267 @@
+"""Collects the reports of all members for `respraft status`.
+
+It asks one node for the list of members, and then each member at the address that it announces. Behind a
+tunnel, such an address may lead nowhere, or to a node of another cluster. That says nothing about the member.
+Then the report counts that the other nodes have of it (`monitoring/node_reports.py`).
+"""
+
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+import msgspec
+
+from respraft.compat import VERSION_OF_LEVEL
+from respraft.config.values import parse_address
+from respraft.monitoring.node_reports import FRESH_S
+from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, ServerStopped
+from respraft.peer.failure import Cause
+from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, LongCommand, NodeView
+
+SILENCE_S: Final = 3.0
+"""A node that needs longer for a reply is not reached."""
+
+POLL_S: Final = 0.2
+"""Pause before the nodes are asked again for a newer report of a member that is not reached."""
+
+_decode: Final = msgspec.json.Decoder(NodeView).decode
+
+
+@dataclass(frozen=True, slots=True)
+class _Answer:
+    """What a server says."""
+
+    server: Server
+    info: Mapping[str, str]
+    own: NodeView
+    others: Mapping[int, NodeView]
+    """Its reports of the other members. Releases before 0.3.0 show none."""
+    asked_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class _Miss:
+    """Why an address has given no answer of its member."""
+
+    text: str
+    state: str = ""
+    """What that says about the member if the address is right. "": it is not right."""
+
+
+def survey(server: Server) -> list[NodeView]:
+    """Return all members. Raises ServerFailed if `server` does not answer."""
+    begin_s = time.monotonic()
+    with Connection(server, silence_s=SILENCE_S) as connection:
+        reply = connection.demand("RAFT.STATUS")
+        first = _ask_on(connection)
+    status = dict(zip(reply[::2], reply[1::2], strict=True))
+    rows = [dict(zip(each[::2], each[1::2], strict=True)) for each in status[b"members"]]
+    members = [NodeView(row[b"id"], row[b"client"].decode(), bool(row[b"voter"])) for row in rows]
+    if not members and first.own.link_failures:
+        return [replace(first.own, address=server.address)]
+    if not members:
+        raise ServerFailed(
+            f"the node at {server.address} belongs to no cluster yet. RAFT.EVENTS says what it waits for"
+        )
+    with ThreadPoolExecutor(len(members)) as threads:
+        found = threads.map(lambda member: _ask(at(server, member.address)), members)
+        picture = _Survey(first, members, dict(zip([member.id for member in members], found, strict=True)))
+        end_s = time.monotonic() + FRESH_S + 1
+        while picture.awaits_reports(begin_s) and time.monotonic() < end_s:
+            time.sleep(POLL_S)
+            picture.ask_again(threads)
+    return picture.nodes()
+
+
+def survey_any(servers: Sequence[Server]) -> list[NodeView]:
+    """Ask one server after the other until one of them answers. Raises the last ServerFailed if none does."""
+    for server in servers[:-1]:
+        with suppress(ServerFailed):
+            return survey(server)
+    return survey(servers[-1])
+
+
+def at(server: Server, address: str) -> Server:
+    """Return another node. The login is the same for all nodes."""
+    host, port = parse_address(address)
+    return msgspec.structs.replace(server, host=host, port=port)
+
+
+class _Survey:
+    """Decides which answers come from members, and what is known of the other members."""
+
+    def __init__(
+        self, first: _Answer, members: Sequence[NodeView], found: Mapping[int, _Answer | _Miss]
+    ) -> None:
+        """Take the answer of the node that the operator has named, and those at the members' addresses."""
+        self._first = first
+        self._members = members
+        again = found.get(first.own.id, first)
+        is_same = isinstance(again, _Answer) and again.info.get("run_id") == first.info.get("run_id")
+        # The address of a node that runs is wrong from here. So those of the others prove nothing.
+        self._tunnelled = not is_same
+        self._misled = not is_same and isinstance(again, _Answer)
+        self._answers = {first.own.id: first}
+        self._misses: dict[int, _Miss] = {}
+        for member in members:
+            each = found[member.id]
+            if isinstance(each, _Miss):
+                self._misses[member.id] = each
+            elif is_same if member.id == first.own.id else self._is_member(member, each):
+                self._answers[member.id] = each
+            else:
+                self._misses[member.id] = _Miss(f"another node or cluster answers at {member.address}")
+
+    def awaits_reports(self, begin_s: float) -> bool:
+        """Return whether a member is known only by a report from before `begin_s`. It may hang since then."""
+        for member in self._members:
+            if member.id not in self._answers and (newest := self._newest_report(member.id)):
+                made_s, report = newest
+                if report.state == CONNECTED or (report.answers and made_s < begin_s):
+                    return True
+        return False
+
+    def ask_again(self, threads: ThreadPoolExecutor) -> None:
+        """Get new answers from the nodes that have answered."""
+        before = dict(self._answers)
+        found = threads.map(lambda answer: _ask(answer.server), before.values())
+        for node_id, answer in zip(before, found, strict=True):
+            if isinstance(answer, _Answer):
+                self._answers[node_id] = answer
+
+    def nodes(self) -> list[NodeView]:
+        """Return all members."""
+        return [
+            replace(self._view(member.id), id=member.id, address=member.address, voter=member.voter)
+            for member in self._members
+        ]
+
+    def _is_member(self, member: NodeView, answer: _Answer) -> bool:
+        first, own = self._first, answer.own
+        if own.id == 0:  # It waits for RAFT.CLUSTER JOIN.
+            return not self._tunnelled
+        if own.id != member.id or answer.info.get("raft_dbid") != first.info.get("raft_dbid"):
+            return False
+        if own.origin and first.own.origin:
+            return own.origin == first.own.origin
+        # An older release, or a node without a log, does not tell its origin.
+        peer = _peer_address(answer, member.id)
+        if peer is None:
+            return not self._tunnelled
+        return not self._misled and _peer_address(first, member.id) in (peer, None)
+
+    def _newest_report(self, node_id: int) -> tuple[float, NodeView] | None:
+        """Return the best report that other nodes have of a member, and when it was made."""
+        reports = [
+            (answer.asked_s - report.age_ms / 1000, report)
+            for answer in self._answers.values()
+            if (report := answer.others.get(node_id))
+        ]
+        return max(reports, key=lambda each: (_rank(each[1]), each[0]), default=None)
+
+    def _view(self, node_id: int) -> NodeView:
+        miss = self._misses.get(node_id)
+        if node_id in self._answers:
+            return replace(self._answers[node_id].own, unreached=miss.text if miss else "")
+        assert miss is not None
+        reporters = [answer.own for answer in self._answers.values()]
+        if newest := self._newest_report(node_id):
+            view = newest[1]
+        else:
+            linked = any(each.state == UP and node_id not in each.peers_down for each in reporters)
+            view = NodeView(node_id, "", state=CONNECTED if linked else SILENT)
+        state = "" if self._tunnelled else miss.state
+        if view.answers or view.state == CONNECTED:
+            suspect = state == REFUSING or (state == SILENT and view.state == CONNECTED)
+            return replace(view, unreached=miss.text, suspect=suspect)
+        causes = {
+            failure.cause for each in reporters for failure in each.link_failures if failure.peer == node_id
+        }
+        if view.state == SILENT and state and causes <= {Cause.PORT_CLOSED, Cause.CLOSED}:
+            return replace(view, state=state)
+        return view
+
+
+def _rank(report: NodeView) -> tuple[bool, ...]:
+    """Order reports by how much they tell."""
+    return report.answers, report.state == STOPPED, report.state == CONNECTED
+
+
+def _peer_address(answer: _Answer, node_id: int) -> tuple[str, str] | None:
+    """Return the peer address that a node has for a member, if it has one."""
+    fields = _fields(answer.info.get(f"raft_node{node_id}", ""))
+    return (fields["addr"], fields["port"]) if "addr" in fields else None
+
+
+def _ask(server: Server) -> _Answer | _Miss:
+    try:
+        with Connection(server, silence_s=SILENCE_S) as connection:
+            return _ask_on(connection)
+    except ServerStopped as error:
+        return _Miss(str(error), STOPPED)
+    except ServerRefused as error:
+        return _Miss(str(error), REFUSING)
+    except ServerFailed as error:
+        return _Miss(str(error), SILENT)
+
+
+def _ask_on(connection: Connection) -> _Answer:
+    begin_s, begin_ms = time.monotonic(), time.time_ns() // 1_000_000
+    reply = connection.demand("INFO", "server", "raft", "reports")
+    took_ms = (time.monotonic() - begin_s) * 1000
+    text = reply.decode(errors="replace") if isinstance(reply, bytes) else ""
+    info = {name: value for name, _, value in [line.partition(":") for line in text.split("\r\n")]}
+    try:
+        reports = [_decode(value) for name, value in info.items() if name.startswith("report_")]
+        others = {report.id: report for report in reports}
+        own = others.pop(int(info["raft_node_id"]), None) or _view_of_older_release(info)
+        ahead_ms = int(info.get("raft_clock_ms", begin_ms)) - begin_ms
+    except (KeyError, ValueError, msgspec.DecodeError) as error:
+        raise ServerFailed(f"{connection.server.address} is no respraft node") from error
+    others = {
+        node_id: replace(report, clock_ms=report.clock_ms + ahead_ms, reply_ms=took_ms)
+        for node_id, report in others.items()
+    }
+    return _Answer(
+        connection.server, info, replace(own, clock_ms=ahead_ms, reply_ms=took_ms), others, begin_s
+    )
+
+
+def _view_of_older_release(info: Mapping[str, str]) -> NodeView:
+    """Return what INFO says about a node that has no section `reports`."""
+
+    def number(name: str) -> int:
+        return int(info.get(f"raft_{name}") or 0)
+
+    peers = [name for name in info if name.startswith("raft_node") and name[9:].isdigit()]
+    long_commands = [_fields(info[name]) for name in info if name.startswith("raft_long_command")]
+    version = info.get("respraft_version", "")
+    return NodeView(
+        id=number("node_id"),
+        address="",
+        state=info["raft_state"],
+        role=info.get("raft_role", ""),
+        leader=number("leader_id"),
+        last_index=number("current_index"),
+        applied_index=number("last_applied_index"),
+        fsync_ms=number("fsync_recent_microseconds") / 1000,
+        disk_free_bytes=number("disk_free_bytes"),
+        disk_full=info.get("raft_disk_full") == "yes",
+        data_differs=info.get("raft_data_differs") == "yes",
+        unloadable_items=number("unloadable_items"),
+        version=version,
+        level=number("feature_level"),
+        level_max=next((level for level, each in VERSION_OF_LEVEL.items() if each == version), 0),
+        peers_down=tuple(int(name[9:]) for name in peers if "state=disconnected" in info[name]),
+        long_commands=tuple(
+            LongCommand(each["kind"], each["name"], int(each["age_ms"])) for each in long_commands
+        ),
+    )
+
+
+def _fields(line: str) -> dict[str, str]:
+    """Return the fields of a value of INFO, such as `a=1,b=2`."""
+    return {name: value for name, _, value in [field.partition("=") for field in line.split(",")]}
