@@ -24,6 +24,7 @@ from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
 from respraft.config import Config
 from respraft.config.memory import fitted, host_bytes
+from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.engine.command_stats import Meter
 from respraft.engine.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
@@ -66,12 +67,13 @@ _log: Final = logging.getLogger("respraft.server")
 def serve(config: Config) -> int:
     """Run a node until SIGTERM or SIGINT; return the process's exit status. Raises ConfigError."""
     limit_allocator()
+    raise_limit()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     locale.setlocale(locale.LC_ALL, "C")  # Lua's character classes must be the same on all nodes.
     events = EventLog()
     events.begin()
     try:
-        own = fitted(join.configured(config), host_bytes())
+        own = _fit_to_host(join.configured(config))
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
             contextlib.closing(workers),
@@ -92,6 +94,14 @@ def serve(config: Config) -> int:
     except OSError as error:
         _log.critical("%s", error)
         return EXIT_FAILED
+
+
+def _fit_to_host(config: Config) -> Config:
+    """Return the configuration within the limits of this process. Raises ConfigError."""
+    config, warning = with_room_for_clients(fitted(config, host_bytes()), shares())
+    if warning:
+        _log.warning("%s", warning)
+    return config
 
 
 def _prepare_workers() -> None:

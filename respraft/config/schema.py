@@ -164,8 +164,9 @@ class ClientConfig:
     """
 
     max_clients: int = limit(10_000, 1, 1_000_000)
-    """Maximum number of connections, as in Redis. Each one needs a file descriptor. Above it, a new
-    connection closes the oldest one that is not authenticated. If all are, the new one is refused.
+    """Maximum number of connections, as in Redis. Above it, a new connection closes the oldest one that
+    is not authenticated. If all are, the new one is refused. Each connection needs a file descriptor: the
+    node lowers this value if the hard limit on open files has no room for it.
     """
 
     park_ms: int = limit(3000, 0, _DAY_MS)

@@ -17,6 +17,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
+from respraft.config import Config
+from respraft.config.open_files import shares, with_room_for_clients
 from respraft.engine.table import CommandTable
 from respraft.library.adapter import NO_NAME, UserMachine, pieces_of
 from respraft.library.attributes import share_what_is_no_state
@@ -90,7 +92,7 @@ class AsyncNode:
         share_what_is_no_state(machine)
         self._fresh = list(pieces_of(machine))
         self._configuration = configuration
-        self._config = configuration.to_config()
+        self._config = _within_open_files(configuration.to_config())
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
         self._server: Server | None = None
@@ -369,6 +371,17 @@ class AsyncNode:
             _log.error("%s. The next start replays the log instead", error, exc_info=error.__cause__)
         finally:
             node.close()
+
+
+def _within_open_files(config: Config) -> Config:
+    """Leave a quarter of the file descriptors to the program. Its limit is its own, and is not raised."""
+    if not config.client.listen:
+        return config
+    within = shares()
+    config, warning = with_room_for_clients(config, within, spare=within.limit // 4)
+    if warning:
+        _log.warning("%s", warning)
+    return config
 
 
 def _close_unused(opening: "asyncio.Future[ConsensusNode[UserMachine]]") -> None:

@@ -26,13 +26,14 @@ from collections.abc import Callable
 from email.utils import formatdate
 from typing import Final, NamedTuple, Protocol, TypeAlias, cast
 
-from respraft.config import HttpConfig, parse_address
-from respraft.net.tls import Certificates, TlsPort, open_port
+from respraft.config import OFF, HttpConfig, parse_address
+from respraft.config.open_files import shares
+from respraft.net.limited_log import LimitedLog
+from respraft.net.listener import Listener
+from respraft.net.tls import Certificates, Incoming
 
 HEAD_BYTES_MAX: Final = 8 << 10
 """Maximum size of a request line with its header fields. Prometheus and curl send a few hundred bytes."""
-CONNECTIONS_MAX: Final = 64
-"""Maximum number of connections. Usually there are only a few, from Prometheus and health checks."""
 REQUEST_SECONDS_MAX: Final = 60.0
 """A connection without a complete request for this long is closed. Prometheus usually asks every 15 s and
 keeps its connection."""
@@ -98,20 +99,17 @@ class HttpServer:
         self._exposition = b""
         self._second_s = monotonic_s()  # When the present second began.
         self._expositions = 0  # In this second.
-        self._server: asyncio.Server | TlsPort | None = None
+        self._connections_max = shares().strangers  # Prometheus and health checks need only a few.
+        self._server: Listener | None = None
 
     async def start(self, config: HttpConfig, certificates: Certificates | None = None) -> None:
         """Listen. Raises OSError if that is not possible."""
         host, port = parse_address(config.listen)
-        self._server = await open_port(
-            lambda: _Connection(self),
-            host,
-            port,
-            mode=config.tls,
-            context=certificates.for_clients if certificates else None,
-            warn=_log.warning,
-            refusal=_NEEDS_TLS,
-        )
+        tls = None
+        if certificates is not None and config.tls != OFF:
+            warn = LimitedLog(self._monotonic_s, _log).warn
+            tls = Incoming(mode=config.tls, context=certificates.for_clients, warn=warn, refusal=_NEEDS_TLS)
+        self._server = await Listener.open(lambda: _Connection(self), host, port, tls=tls)
 
     async def close(self) -> None:
         """Stop listening, and close all connections at once."""
@@ -120,12 +118,11 @@ class HttpServer:
         self._server.close()
         for connection in list(self.connections):
             connection.abort()
-        await self._server.wait_closed()
 
     def take(self, connection: "_Connection") -> None:
         """Add a new connection. If there are too many, choose the host with the most connections, and close
         the one that has sent no request for the longest time."""
-        if len(self.connections) >= CONNECTIONS_MAX:
+        if len(self.connections) >= self._connections_max:
             [(host, _)] = Counter(each.host for each in self.connections).most_common(1)
             oldest = next(each for each in self.connections if each.host == host)
             del self.connections[oldest]

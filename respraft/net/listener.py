@@ -1,64 +1,83 @@
-"""Listen on the client port, and accept several connections in one pass of the event loop.
+"""Listens on a port of a node, with TLS or without it. All ports get the same socket options.
 
-In one pass, libuv accepts one connection for each listening handle. If the loop is busy, passes are long, and
-a client behind hundreds of others would wait for seconds. Therefore several handles listen on the same
-socket.
+In one pass of the event loop, libuv accepts one connection for each listening handle. If the loop is busy,
+passes are long, and a client behind hundreds of others would wait for seconds. Therefore several handles
+listen on the socket for clients.
 """
 
 import asyncio
-import os
+import errno
 import socket
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from respraft.config import OFF, parse_address
-from respraft.net.tls import Certificates, TlsPort
+from respraft.net.resolver import RESOLVER, Resolver
+from respraft.net.tls import Incoming, TlsPort
 
 HANDLES: Final = 16
-"""Connections that are accepted in one pass. Each new connection wakes all handles, so more handles cost
-time.
-"""
+"""Clients that are accepted in one pass. Each new connection wakes all handles, so more handles cost time."""
 
 BACKLOG: Final = 1024
 """Maximum number of connections that wait to be accepted."""
 
 IDLE_S: Final = 300
-"""TCP keepalive: seconds without data before the kernel probes the connection. So a blocked client is removed
-if its host has failed. Redis has the same default.
+PROBES: Final = 3
+"""TCP keepalive: seconds without data before the kernel probes the connection, and probes without an answer
+before it closes it. So a blocked client is removed if its host has failed. Redis has the same defaults.
 """
 
-NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
+_NOT_HERE: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 class Listener:
     """An open port."""
 
-    def __init__(self, servers: Sequence[asyncio.Server | TlsPort]) -> None:
+    def __init__(self, servers: Sequence[asyncio.Server | TlsPort], port: int) -> None:
+        self.port = port
         self._servers = servers
 
     @classmethod
-    async def open(cls, accept: Callable[[], asyncio.BaseProtocol], host: str, port: int) -> Self:
+    async def open(
+        cls,
+        accept: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+        *,
+        tls: Incoming | None = None,
+        handles: int = 1,
+        resolver: Resolver = RESOLVER,
+    ) -> Self:
         """Listen on an address.
 
         Args:
             accept: Makes the protocol object for a new connection.
             host: An address or a name. A name may have several addresses.
             port: 0 selects a free port.
+            tls: None: the port has no TLS.
+            handles: Connections without TLS that are accepted in one pass.
+            resolver: For the name.
 
         Raises:
-            OSError: The address is in use, or it does not belong to this host.
+            OSError: The name is unknown, or the address is in use or does not belong to this host.
         """
+        sockets = bound_sockets(await resolver.resolve(host), port)
+        try:
+            for listening in sockets:
+                listening.listen(BACKLOG)
+        except OSError:
+            _close(sockets)
+            raise
+        port = sockets[0].getsockname()[1]
+        if tls is not None:
+            return cls([TlsPort(accept, sockets, tls)], port)
         loop = asyncio.get_running_loop()
-        servers = [await loop.create_server(accept, host, port, backlog=BACKLOG)]
-        for listening in servers[0].sockets:
-            for _ in range(HANDLES - 1):
-                again = socket.socket(fileno=os.dup(listening.fileno()))
-                # Accepted connections inherit these options.
-                again.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-                again.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
-                again.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, IDLE_S // 3)
-                servers.append(await loop.create_server(accept, sock=again, backlog=BACKLOG))
-        return cls(servers)
+        servers = []
+        for listening in sockets:
+            for handle in [listening, *(listening.dup() for _ in range(handles - 1))]:
+                # asyncio's own loop accepts a whole backlog in one pass, before any connection is counted.
+                servers.append(await loop.create_server(accept, sock=handle, backlog=1))
+                handle.listen(BACKLOG)
+        return cls(servers, port)
 
     def close(self) -> None:
         """Accept no more connections. Accepted connections stay open."""
@@ -66,16 +85,44 @@ class Listener:
             server.close()
 
 
-async def open_port(
-    accept: Callable[[], asyncio.Protocol],
-    address: str,
-    tls: str,
-    certificates: Certificates | None,
-    warn: Callable[[str], None],
-) -> Listener:
-    """Accept clients at an address. `tls` is the setting `client.tls`. Raises OSError."""
-    host, port = parse_address(address)
-    if certificates is None or tls == OFF:
-        return await Listener.open(accept, host, port)
-    with_tls = TlsPort(accept, mode=tls, context=certificates.for_clients, refusal=NEEDS_TLS, warn=warn)
-    return Listener([await with_tls.open(host, port)])
+def bound_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:
+    """Bind to those of some numeric addresses that this host has, at least on one. Raises OSError."""
+    sockets: list[socket.socket] = []
+    for address in addresses:
+        try:
+            sockets.append(_bound_socket(address, port))
+        except OSError as error:
+            if error.errno not in _NOT_HERE or (address == addresses[-1] and not sockets):
+                _close(sockets)
+                raise
+    return sockets
+
+
+def _bound_socket(address: str, port: int) -> socket.socket:
+    family, *_, place = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]  # Asks no server.
+    bound = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        bound.setblocking(False)
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        # Accepted connections inherit these options.
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in (
+            ("TCP_NODELAY", 1),
+            ("TCP_KEEPIDLE", IDLE_S),
+            ("TCP_KEEPINTVL", IDLE_S // PROBES),
+            ("TCP_KEEPCNT", PROBES),
+        ):
+            if (option := getattr(socket, name, None)) is not None:
+                bound.setsockopt(socket.IPPROTO_TCP, option, value)
+        bound.bind(place)
+    except OSError as error:
+        bound.close()
+        raise OSError(error.errno, f"port {port} of {address}: {str(error.strerror).lower()}") from error
+    return bound
+
+
+def _close(sockets: Sequence[socket.socket]) -> None:
+    for each in sockets:
+        each.close()

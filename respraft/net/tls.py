@@ -9,14 +9,17 @@ stay open.
 """
 
 import asyncio
+import contextlib
 import logging
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Self
+from typing import Final
 
 from respraft.config import OFF, OPTIONAL, ConfigError, TlsConfig
+from respraft.config.open_files import shares
 
 HANDSHAKE_S: Final = 10.0
 """How long the TLS handshake of a connection may take."""
@@ -24,11 +27,13 @@ HANDSHAKE_S: Final = 10.0
 SILENCE_S: Final = 60.0
 """A connection that has sent nothing for this long is closed: nobody knows yet whether it will use TLS."""
 
-SILENT_MAX: Final = 1024
-"""Most connections that have sent nothing yet. The oldest one is closed for a new one."""
+WAITING_MAX: Final = 1024
+"""Most connections of a port that have not completed their handshake, however many files may be open."""
 
 ACCEPTED_AT_ONCE: Final = 16
-BACKLOG: Final = 1024
+
+RETRY_S: Final = 0.1
+"""Pause after a connection could not be accepted."""
 
 _HANDSHAKE_RECORD: Final = b"\x16"
 """First byte of a TLS connection."""
@@ -150,144 +155,123 @@ def _reason(error: ssl.SSLError) -> str:
     return (error.reason or str(error)).replace("_", " ").lower()
 
 
-async def open_port(
-    accept: Callable[[], asyncio.BaseProtocol],
-    host: str,
-    port: int,
-    *,
-    mode: str,
-    context: Callable[[], ssl.SSLContext] | None,
-    warn: Callable[[str], None],
-    refusal: bytes = b"",
-) -> "asyncio.Server | TlsPort":
-    """Listen on an address, with TLS or without it.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Incoming:
+    """How a port with TLS treats new connections."""
 
-    Args:
-        accept: Makes the protocol object for a new connection.
-        host: An address or a name. A name may have several addresses.
-        port: 0 selects a free port.
-        mode: OFF, OPTIONAL or REQUIRED.
-        context: Returns the present certificate. None if the mode is OFF.
-        warn: Logs a sentence, if there are not too many.
-        refusal: What a client without TLS gets if the mode is REQUIRED.
-
-    Raises:
-        OSError: The address is in use, or it does not belong to this host.
-    """
-    if context is None or mode == OFF:
-        return await asyncio.get_running_loop().create_server(accept, host, port)
-    return await TlsPort(accept, mode=mode, context=context, refusal=refusal, warn=warn).open(host, port)
+    mode: str
+    """OPTIONAL or REQUIRED."""
+    context: Callable[[], ssl.SSLContext]
+    """Returns the present certificate."""
+    warn: Callable[[str], None]
+    """Logs a sentence, if there are not too many."""
+    refusal: bytes = b""
+    """What a client without TLS gets if the mode is REQUIRED."""
+    unused: Callable[[], int] = lambda: 0
+    """Returns how many more connections the owner of the port would take. Handshakes may use their share."""
 
 
 class TlsPort:
-    """A port that serves connections with TLS, and perhaps others."""
+    """A port that serves connections with TLS, and perhaps others.
+
+    The owner learns of a connection after its handshake. Until then the port limits their number: it closes
+    the oldest one for a new one.
+    """
 
     def __init__(
-        self,
-        accept: Callable[[], asyncio.BaseProtocol],
-        *,
-        mode: str,
-        context: Callable[[], ssl.SSLContext],
-        refusal: bytes,
-        warn: Callable[[str], None],
+        self, accept: Callable[[], asyncio.BaseProtocol], sockets: Sequence[socket.socket], tls: Incoming
     ) -> None:
-        """Prepare to listen.
-
-        Args:
-            accept: Makes the protocol object for a new connection.
-            mode: OPTIONAL or REQUIRED.
-            context: Returns the present certificate.
-            refusal: What a client without TLS gets if the mode is REQUIRED.
-            warn: Logs a sentence, if there are not too many.
-        """
+        """Accept connections on listening sockets. `accept` makes the protocol object for each one."""
         self._accept = accept
-        self._mode = mode
-        self._context = context
-        self._refusal = refusal
-        self._warn = warn
+        self._sockets = sockets
+        self._tls = tls
+        self._share = shares().handshakes
         self._loop = asyncio.get_running_loop()
-        self.sockets: list[socket.socket] = []
-        """The listening sockets."""
-        self._silent: dict[socket.socket, asyncio.TimerHandle] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    async def open(self, host: str, port: int) -> Self:
-        """Listen on all addresses of a host. Raises OSError."""
-        found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-        try:
-            for family, address in dict.fromkeys((family, address) for family, _, _, _, address in found):
-                listening = socket.create_server(address[:2], family=family, backlog=BACKLOG)
-                self.sockets.append(listening)
-                listening.setblocking(False)
-                self._loop.add_reader(listening, self._take, listening)
-        except OSError:
-            self.close()
-            raise
-        return self
+        self._closed = False
+        # The oldest first. A silent connection has a timer, and one in its handshake a task.
+        self._waiting: dict[socket.socket, asyncio.TimerHandle | asyncio.Task[None]] = {}
+        self._ending: dict[socket.socket, asyncio.Task[None]] = {}  # Dropped, and not closed yet.
+        for listening in sockets:
+            self._listen(listening)
 
     def close(self) -> None:
         """Accept no more connections. Those that are in use stay open."""
-        for listening in self.sockets:
+        if self._closed:
+            return
+        self._closed = True
+        for listening in self._sockets:
             self._loop.remove_reader(listening)
             listening.close()
-        for silent in list(self._silent):
-            self._drop(silent)
-        for task in self._tasks:
+        for connection in list(self._waiting):
+            self._drop(connection)
+        for task in self._ending.values():
             task.cancel()
 
-    async def wait_closed(self) -> None:
-        """Return at once. This method exists because `asyncio.Server` has it."""
+    def _listen(self, listening: socket.socket) -> None:
+        if not self._closed:
+            self._loop.add_reader(listening, self._take, listening)
 
     def _take(self, listening: socket.socket) -> None:
-        for _ in range(ACCEPTED_AT_ONCE):
+        most = min(self._share + self._tls.unused(), WAITING_MAX)
+        for _ in range(min(ACCEPTED_AT_ONCE, self._share // 4) - len(self._ending)):
             try:
                 connection, _address = listening.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
-            except OSError as error:  # Too many open files.
-                self._warn(f"cannot accept a connection: {error.strerror}")
+            except OSError as error:  # Too many open files. The socket stays readable.
+                self._tls.warn(f"cannot accept a connection: {error.strerror}")
+                self._loop.remove_reader(listening)
+                self._loop.call_later(RETRY_S, self._listen, listening)
                 return
             connection.setblocking(False)
-            if len(self._silent) >= SILENT_MAX:
-                self._drop(next(iter(self._silent)))
-            self._silent[connection] = self._loop.call_later(SILENCE_S, self._drop, connection)
+            while len(self._waiting) >= most:
+                self._tls.warn("closed a connection: too many have not completed their TLS handshake")
+                self._drop(next(iter(self._waiting)))
+            self._waiting[connection] = self._loop.call_later(SILENCE_S, self._drop, connection)
             self._loop.add_reader(connection, self._begin, connection)
 
     def _drop(self, connection: socket.socket) -> None:
-        self._forget(connection)
-        connection.close()
-
-    def _forget(self, connection: socket.socket) -> None:
-        self._silent.pop(connection).cancel()
-        self._loop.remove_reader(connection)
+        waiting = self._waiting.pop(connection)
+        if isinstance(waiting, asyncio.Task):
+            # The event loop owns the descriptor, and closes it when the handshake fails.
+            self._ending[connection] = waiting
+            with contextlib.suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+        else:
+            waiting.cancel()
+            self._loop.remove_reader(connection)
+            connection.close()
 
     def _begin(self, connection: socket.socket) -> None:
         """The first bytes of a connection are there."""
-        self._forget(connection)
         try:
             first = connection.recv(1, socket.MSG_PEEK)
         except OSError:
             first = b""
         with_tls = first == _HANDSHAKE_RECORD
-        if first and (with_tls or self._mode == OPTIONAL):
-            task = self._loop.create_task(self._connect(connection, with_tls=with_tls))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        if first and (with_tls or self._tls.mode == OPTIONAL):
+            self._waiting[connection].cancel()
+            self._loop.remove_reader(connection)
+            self._waiting[connection] = self._loop.create_task(self._connect(connection, with_tls=with_tls))
             return
         if first:
-            connection.send(self._refusal)  # It fits into the buffer of a new socket.
-            self._warn("refused a connection without TLS")
-        connection.close()
+            with contextlib.suppress(OSError):
+                connection.send(self._tls.refusal)  # It fits into the buffer of a new socket.
+            self._tls.warn("refused a connection without TLS")
+        self._drop(connection)
 
     async def _connect(self, connection: socket.socket, *, with_tls: bool) -> None:
         try:
             await self._loop.connect_accepted_socket(
                 self._accept,
                 connection,
-                ssl=self._context() if with_tls else None,
+                ssl=self._tls.context() if with_tls else None,
                 ssl_handshake_timeout=HANDSHAKE_S if with_tls else None,
             )
         except ssl.SSLError as error:
-            self._warn(f"a TLS handshake has failed: {_reason(error)}")
+            self._tls.warn(f"a TLS handshake has failed: {_reason(error)}")
         except OSError as error:  # Also TimeoutError.
-            self._warn(f"a connection has ended during its TLS handshake: {error}")
+            self._tls.warn(f"a connection has ended during its TLS handshake: {error}")
+        finally:
+            self._waiting.pop(connection, None)
+            self._ending.pop(connection, None)

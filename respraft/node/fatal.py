@@ -6,6 +6,7 @@ import os
 import sys
 from typing import Final, NoReturn
 
+from respraft.config.open_files import REMEDY, shares
 from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.replica.feature_level import UnsupportedLevel
 from respraft.storage.interface import StorageFailed
@@ -56,6 +57,13 @@ def storage_advice(error: StorageFailed) -> str:
     text = str(error)
     if "No space left" in text:
         return "No acknowledged write is lost. Free some disk space and start the node again."
+    if os.strerror(errno.ENFILE) in text:
+        return "No acknowledged write is lost. The host has too many open files: raise fs.file-max (sysctl)."
+    if os.strerror(errno.EMFILE) in text:
+        return (
+            f"No acknowledged write is lost. The process has used up its {shares().limit} file descriptors. "
+            f"{REMEDY}, and start the node again."
+        )
     if _is_forbidden(error):
         return (
             "The user that runs the node must own all files in its data directory. Perhaps another user has "

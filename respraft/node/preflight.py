@@ -2,10 +2,11 @@
 
 import errno
 import os
-import socket
 from pathlib import Path
 
 from respraft.config import NO_ADDRESS, Config, ConfigError, is_exposed, parse_address
+from respraft.net.listener import bound_sockets
+from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Certificates
 
 
@@ -37,25 +38,21 @@ def check_listeners(config: Config) -> None:
             continue
         host, port = parse_address(address)
         try:
-            family, *_, place = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
-        except (OSError, UnicodeError) as error:  # UnicodeError: the name is not valid.
-            reason = error.strerror if isinstance(error, OSError) else error
-            raise ConfigError(
-                f"{section}.listen is {address}, but {host} cannot be resolved: {reason}. Correct the name, "
-                f"or write an IP address of this host. Nothing was changed"
-            ) from error
-        with socket.socket(family, socket.SOCK_STREAM) as trial:
-            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                trial.bind(place)
-            except OSError as error:
-                text = not_usable(f"{section}.listen", address, error)
-                raise ConfigError(f"{text}. Nothing was changed") from error
+            for trial in bound_sockets(RESOLVER.resolve_at_start(host), port):
+                trial.close()
+        except OSError as error:
+            text = not_usable(f"{section}.listen", address, error)
+            raise ConfigError(f"{text}. Nothing was changed") from error
 
 
 def not_usable(key: str, address: str, error: OSError) -> str:
     """Return why a node cannot listen on an address, the key in the configuration, and a remedy."""
-    port = address.rpartition(":")[2]
+    host, _, port = address.rpartition(":")
+    if isinstance(error, LookupFailed):
+        return (
+            f"{key} is {address}, but {host} cannot be resolved: {error}. Correct the name, or write an IP "
+            "address of this host"
+        )
     remedy = {
         errno.EADDRINUSE: f"Another program uses this port: `ss -tlnp sport = :{port}` shows which one",
         errno.EADDRNOTAVAIL: f"This host does not have this address: correct {key}",

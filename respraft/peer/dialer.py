@@ -11,15 +11,14 @@ The pause before the next attempt:
 """
 
 import asyncio
-import ipaddress
 import logging
 import random
-import socket
 from collections.abc import Callable
 from itertools import product
 from typing import Final, Generic
 
 from respraft.net.limited_log import LimitedLog
+from respraft.net.resolver import RESOLVER, Resolver
 from respraft.net.tls import Outgoing
 from respraft.peer.failure import Cause, cause_of_end, cause_of_error
 from respraft.peer.handshake import Refusal, objection_of
@@ -76,6 +75,7 @@ class Dialer(Generic[M]):
         backoff: Backoff,
         connect_timeout_ms: int,
         tls: Outgoing,
+        resolver: Resolver = RESOLVER,
     ) -> None:
         """Prepare to dial `peer` at `address`. `new_link` creates a link, whose owner is this dialer."""
         self.up: SendingLink[M] | None = None
@@ -100,6 +100,7 @@ class Dialer(Generic[M]):
         self._backoff = backoff
         self._connect_timeout_ms = connect_timeout_ms
         self._tls = tls
+        self._resolver = resolver
         self._link: SendingLink[M] | None = None  # The current link, up or in its handshake.
         self._attempt: asyncio.Task[None] | None = None
         self._redial: asyncio.TimerHandle | None = None
@@ -195,8 +196,9 @@ class Dialer(Generic[M]):
     async def _connect(self) -> None:
         error: OSError | None = None
         try:
-            async with asyncio.timeout(self._connect_timeout_ms / 1000):
-                await connect_to_any(self._begin_link, self._address, self._tls)
+            await connect_to_any(
+                self._begin_link, self._address, self._tls, self._connect_timeout_ms, self._resolver
+            )
         except OSError as failure:  # Also TimeoutError.
             error = failure
         finally:
@@ -248,32 +250,35 @@ class Dialer(Generic[M]):
 
 
 async def connect_to_any(
-    new_protocol: Callable[[], asyncio.Protocol], address: tuple[str, int], tls: Outgoing
+    new_protocol: Callable[[], asyncio.Protocol],
+    address: tuple[str, int],
+    tls: Outgoing,
+    timeout_ms: int,
+    resolver: Resolver = RESOLVER,
 ) -> None:
     """Try the numeric addresses of a host one after the other, until a connection succeeds.
 
+    The timeout begins after the DNS lookup. An address that uses it up is tried last the next time.
+
     Raises:
         ConnectionRefusedError: All of them refuse the connection.
-        OSError: All attempts have failed, and not all of them with a refusal.
+        OSError: All attempts have failed, and not all of them with a refusal. Or the name has no address.
     """
     loop = asyncio.get_running_loop()
     host, port = address
     errors: list[OSError] = []
-    for numeric, context in product(await _resolve(host), tls.ways()):
+    addresses = await resolver.resolve(host)
+    deadline = loop.time() + timeout_ms / 1000
+    for numeric, context in product(addresses, tls.ways()):
         try:
             # With TLS, asyncio wants a host name. The certificate need not have it (`Certificates`).
             name = None if context is None else ""
-            await loop.create_connection(new_protocol, numeric, port, ssl=context, server_hostname=name)
+            async with asyncio.timeout_at(deadline):
+                await loop.create_connection(new_protocol, numeric, port, ssl=context, server_hostname=name)
             return
+        except TimeoutError:
+            resolver.try_last(host, numeric)
+            raise
         except OSError as error:
             errors.append(error)
     raise min(errors, key=lambda error: isinstance(error, ConnectionRefusedError))
-
-
-async def _resolve(host: str) -> list[str]:
-    """Return the numeric addresses of `host`. A numeric address needs no lookup."""
-    try:
-        return [str(ipaddress.ip_address(host))]
-    except ValueError:
-        found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(address[0]) for _, _, _, _, address in found))

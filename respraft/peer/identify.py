@@ -3,7 +3,6 @@
 Used for an address that an operator has given, before anything is changed. Existing links are not affected.
 """
 
-import asyncio
 from typing import Self
 
 from respraft.config import PeerConfig
@@ -28,8 +27,7 @@ async def identify(
     """
     link = _IdentifyingLink(handshake=handshake, config=config)
     try:
-        async with asyncio.timeout(config.handshake_timeout_ms / 1000):
-            await connect_to_any(lambda: link, address, tls)
+        await connect_to_any(lambda: link, address, tls, config.handshake_timeout_ms)
     except OSError as error:  # Also TimeoutError.
         raise NodeNotFound(f"no connection: {str(error) or 'no answer'}") from error
     await link.lost  # At the latest when the time limit of the handshake has passed.

@@ -27,11 +27,13 @@ import random
 import secrets
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, Generic, cast
+from typing import Final, Generic
 
-from respraft.config import PeerConfig
+from respraft.config import OFF, PeerConfig
+from respraft.config.open_files import shares
 from respraft.net.limited_log import LimitedLog
-from respraft.net.tls import Certificates, Outgoing, TlsPort, open_port
+from respraft.net.listener import Listener
+from respraft.net.tls import Certificates, Incoming, Outgoing
 from respraft.peer.codec import Codec
 from respraft.peer.dialer import Backoff, Dialer
 from respraft.peer.failure import Cause, cause_of_refusal
@@ -50,9 +52,6 @@ from respraft.peer.link import ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import NodeId
-
-UNKNOWN_PEERS_MAX: Final = 64
-"""Most accepted connections that are in their handshake at a time. Each uses a few KiB for some seconds."""
 
 _CLOSE_S: Final = 1.0
 """How long `close` waits until written data was sent."""
@@ -125,7 +124,8 @@ class PeerNetwork(Generic[M]):
         )
         self._peers: dict[NodeId, _Peer[M]] = {}
         self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
-        self._server: asyncio.Server | TlsPort | None = None
+        self._unknown_peers_max = shares().strangers
+        self._server: Listener | None = None
         self._closed = False
 
     async def start(self, listen: str) -> None:
@@ -134,20 +134,19 @@ class PeerNetwork(Generic[M]):
         Raises:
             OSError: The address is in use or not available.
         """
-        self._server = await open_port(
-            self._new_receiving_link,
-            *_split(listen),
-            mode=self._config.tls,
-            context=self._certificates.for_peers if self._certificates else None,
-            warn=self._limited_log.warn,
-        )
+        tls = None
+        if self._certificates is not None and self._config.tls != OFF:
+            tls = Incoming(
+                mode=self._config.tls, context=self._certificates.for_peers, warn=self._limited_log.warn
+            )
+        host, port = _split(listen)
+        self._server = await Listener.open(self._new_receiving_link, host, port, tls=tls)
 
     @property
     def port(self) -> int:
         """The port on which the network listens."""
         assert self._server is not None, "not started"
-        sockets = cast(Any, self._server).sockets  # uvloop returns a list, but typeshed declares a tuple.
-        return int(sockets[0].getsockname()[1])
+        return self._server.port
 
     def adopt(self, identity: Identity) -> None:
         """Use another id and cluster for this node. Closes all links, because the peers know the old id."""
@@ -393,11 +392,12 @@ class PeerNetwork(Generic[M]):
             deliver=self._receiver.on_message,
         )
         self._unknown_peers[link] = None
-        if len(self._unknown_peers) > UNKNOWN_PEERS_MAX:
+        if len(self._unknown_peers) > self._unknown_peers_max:
             # Close the oldest one: the handshake of a peer takes milliseconds, so it is probably not a peer.
             oldest = next(iter(self._unknown_peers))
             del self._unknown_peers[oldest]
-            oldest.end(f"more than {UNKNOWN_PEERS_MAX} connections are in their handshake")
+            oldest.end(f"more than {self._unknown_peers_max} connections are in their handshake")
+            oldest.abort()  # It may have been refused, and wait for the end of TLS.
         return link
 
     def _introduction(self) -> Introduction:

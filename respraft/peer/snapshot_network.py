@@ -191,8 +191,7 @@ class SnapshotNetwork:
 
     async def _connect(self, link: SnapshotLink, address: tuple[str, int]) -> None:
         try:
-            async with asyncio.timeout(self._config.handshake_timeout_ms / 1000):
-                await connect_to_any(lambda: link, address, self._tls)
+            await connect_to_any(lambda: link, address, self._tls, self._config.handshake_timeout_ms)
         except OSError as error:  # Also TimeoutError.
             raise LinkLost(str(error) or "no answer") from error
         while link.peer is None and not link.ended:

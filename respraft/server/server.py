@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from respraft.config import Config
+from respraft.config import OFF, Config, parse_address
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
 from respraft.net.limited_log import LimitedLog
-from respraft.net.listener import Listener, open_port
+from respraft.net.listener import HANDLES, Listener
+from respraft.net.tls import Incoming
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import give
 from respraft.raft.message import NOBODY, NodeId
@@ -57,6 +58,8 @@ from respraft.server.stats.stats import Stats
 
 TICK_S: Final = 1.0
 """How often to update the rates, close idle clients and repeat the commit hints."""
+
+NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
 
 class Server:
@@ -230,13 +233,17 @@ class Server:
 
     async def listen(self, address: str) -> None:
         """Accept clients at `address`. Raises OSError."""
-        self._listener = await open_port(
-            self.clients.accept,
-            address,
-            self.config.client.tls,
-            self.node.certificates,
-            self.limited_log.warn,
-        )
+        tls, certificates = None, self.node.certificates
+        if certificates is not None and self.config.client.tls != OFF:
+            tls = Incoming(
+                mode=self.config.client.tls,
+                context=certificates.for_clients,
+                warn=self.limited_log.warn,
+                refusal=NEEDS_TLS,
+                unused=self.clients.room,
+            )
+        host, port = parse_address(address)
+        self._listener = await Listener.open(self.clients.accept, host, port, tls=tls, handles=HANDLES)
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and wait up to `seconds` until the commands in flight are answered."""

@@ -12,6 +12,9 @@ from typing import Final
 
 from rocksdict import DBCompressionType, DBRecoveryMode, Options
 
+from respraft.config.open_files import shares
+from respraft.storage.rocksdb import limit_open_files
+
 WRITE_BUFFER_BYTES: Final = 32 << 20
 """Entries in memory before RocksDB writes them to a file."""
 
@@ -53,6 +56,7 @@ def log_options(memory_bytes: int = 0) -> Options:
     options.set_level_zero_slowdown_writes_trigger(LEVEL_0_FILES_STOP)
     options.set_level_zero_stop_writes_trigger(LEVEL_0_FILES_STOP)
     options.set_max_background_jobs(BACKGROUND_JOBS)
+    limit_open_files(options, shares().log)
     options.set_skip_stats_update_on_db_open(True)
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)

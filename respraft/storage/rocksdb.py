@@ -45,6 +45,12 @@ def open_database(path: Path, options: Options, access: AccessType | None = None
     return Rdict(str(path), options, {COLUMN_FAMILY: options}, access or AccessType.read_write())
 
 
+def limit_open_files(options: Options, count: int) -> None:
+    """Let a database keep about `count` files open."""
+    options.set_max_open_files(count)
+    options.set_table_cache_num_shard_bits(2)  # Each shard keeps at least one file, and the default is 64.
+
+
 def is_damaged(path: Path, options: Options) -> bool:
     """Rewrite all files of a closed database. Return whether one of them is damaged.
 

@@ -48,9 +48,10 @@ from rocksdict import (
     WriteOptions,
 )
 
+from respraft.config.open_files import shares
 from respraft.storage.directory import sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.rocksdb import Compactor, find_recycled_record, open_database
+from respraft.storage.rocksdb import Compactor, find_recycled_record, limit_open_files, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
 from respraft.storage.state_interface import END, StateStore
 
@@ -77,9 +78,6 @@ BLOCK_BYTES: Final = 4 << 10
 
 MEMTABLE_BLOOM_BYTES: Final = 160 << 10
 """Size of a memtable's filter, enough for 130,000 keys."""
-
-OPEN_FILES_MAX: Final = 512
-"""Open files of the database. Each keeps its index and filter in memory: 1.3 MB for a file of 64 MiB."""
 
 BACKGROUND_JOBS: Final = 2
 """Threads for flushes and compactions. Nodes share their host with other processes."""
@@ -312,7 +310,7 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int) -> Options:
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())
     options.set_max_background_jobs(BACKGROUND_JOBS)
-    options.set_max_open_files(OPEN_FILES_MAX)
+    limit_open_files(options, shares().state)
     options.set_keep_log_file_num(INFO_LOGS_MAX)
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)

@@ -7,16 +7,18 @@ limited.
 
 import asyncio
 import contextlib
+from itertools import product
 from typing import Any, Final
 
 from respraft.config import ConfigError
 from respraft.config import parse_address as parse
+from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Outgoing
 from respraft.node.node import ConsensusNode
 from respraft.resp.errors import ReplyError
 
 CONNECT_S: Final = 2.0
-"""How long to wait for the connection."""
+"""How long to wait for the connection to one address, after the DNS lookup."""
 LINE_BYTES_MAX: Final = 64 << 10
 BULK_BYTES_MAX: Final = 1 << 20
 ELEMENTS_MAX: Final = 4096
@@ -109,17 +111,21 @@ async def _end(writer: asyncio.StreamWriter) -> None:
 
 
 async def _connect(address: str, tls: Outgoing) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    try:
+        host, port = parse(address)
+        addresses = await RESOLVER.resolve(host)
+    except ConfigError as error:
+        raise CannotConnect(str(error)) from error
+    except LookupFailed as error:
+        raise CannotConnect(f"cannot connect to {address}: {error}") from error
     reason = ""
-    for context in tls.ways():
+    for numeric, context in product(addresses, tls.ways()):
         name = None if context is None else ""
         try:
-            host, port = parse(address)
             async with asyncio.timeout(CONNECT_S):
                 return await asyncio.open_connection(
-                    host, port, limit=LINE_BYTES_MAX, ssl=context, server_hostname=name
+                    numeric, port, limit=LINE_BYTES_MAX, ssl=context, server_hostname=name
                 )
-        except ConfigError as error:
-            raise CannotConnect(str(error)) from error
         except OSError as error:
             reason = "no answer" if isinstance(error, TimeoutError) else error.strerror or str(error)
     raise CannotConnect(f"cannot connect to {address}: {reason}")

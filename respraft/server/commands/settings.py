@@ -18,6 +18,7 @@ import tomlkit
 from respraft.commands.internal import INT32_MAX, Limits, parse_setting, refused
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
 from respraft.config.loader import parse
+from respraft.config.open_files import shares
 from respraft.keyspace.record import DATABASES
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.keyspace_notifications import normal_form
@@ -96,6 +97,17 @@ def _change_notifications(name: str, value: bytes, config: Config) -> Config:
     return _with_client(config, name, notify_keyspace_events=letters)
 
 
+def _change_max_clients(name: str, value: bytes, config: Config) -> Config:
+    changed = _with_client(config, name, max_clients=parse_setting(name, value, Limits(1, (1 << 32) - 1)))
+    room = shares().clients(config)
+    if changed.client.max_clients > room:
+        reason = (
+            f"The operating system is not able to handle the specified number of clients, try with {room}"
+        )
+        raise refused(name, reason)
+    return changed
+
+
 def _change_memory(name: str, value: bytes, config: Config) -> Config:
     if parse_setting(name, value, _SIZE):
         raise refused(name, "data is limited by the disk and not by memory, so only 0 is possible")
@@ -143,7 +155,7 @@ SETTINGS: Final = {
     "io-threads": _immutable(1),
     "latency-monitor-threshold": _client_number("latency_threshold_ms", Limits(0, INT32_MAX)),
     "lua-time-limit": _always(5000, _ENDS),
-    "maxclients": _client_number("max_clients", Limits(1, (1 << 32) - 1)),
+    "maxclients": Setting(lambda config: config.client.max_clients, _change_max_clients, ("max_clients",)),
     "maxmemory": Setting(lambda _config: 0, _change_memory),
     "maxmemory-clients": _always(0, _NO_EVICTION),
     "maxmemory-eviction-tenacity": _always(10, _NO_EVICTION),

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final
 
+from respraft.config.open_files import REFUSED_MAX
 from respraft.node.replies import give
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer
@@ -37,6 +38,7 @@ class ConnectionRegistry:
         self._node_id = node_id
         self._call_soon = call_soon
         self._unauthenticated: dict[int, ClientConnection] = {}  # Have never logged in; the oldest first.
+        self._refused: dict[int, ClientConnection] = {}  # Are being closed; the oldest first.
         self._throttled: dict[int, ClientConnection] = {}  # Are not read, because too many writes wait.
         self._late: list[Answer] = []
         self._all_gone = asyncio.Event()  # Set while there are no clients.
@@ -77,6 +79,10 @@ class ConnectionRegistry:
             client.show = server.monitors.show
         return client
 
+    def room(self) -> int:
+        """Return how many more clients the node takes."""
+        return max(0, self._server.config.client.max_clients - len(self.by_id))
+
     def connected(self, client: ClientConnection) -> bool:
         """Add a new client. Return False if it must be refused, because there are too many.
 
@@ -85,9 +91,10 @@ class ConnectionRegistry:
         """
         server = self._server
         self._received += 1
-        if len(self.by_id) >= server.config.client.max_clients:
+        if not self.room():
             self._rejected += 1
             if not self._unauthenticated:
+                self._refuse(client)
                 return False
             self._close(next(iter(self._unauthenticated.values())))
         self.by_id[client.id] = client
@@ -101,6 +108,16 @@ class ConnectionRegistry:
             client.renew_check()
         self._all_gone.clear()
         return True
+
+    def _refuse(self, client: ClientConnection) -> None:
+        """With TLS, closing waits for the client. Only a few refused ones may keep a descriptor so long."""
+        self._server.limited_log.warn(
+            f"refused a client: the node has client.max_clients ({self._server.config.client.max_clients}) "
+            "already. Close idle connections, or raise it and the limit on open files"
+        )
+        if len(self._refused) >= REFUSED_MAX:
+            self._refused.pop(next(iter(self._refused))).abort()
+        self._refused[client.id] = client
 
     def authenticated(self, client: ClientConnection) -> None:
         """Note that a client has logged in."""
@@ -122,6 +139,7 @@ class ConnectionRegistry:
         if client.in_flight:
             self._replica.client_gone(client)
         self._unauthenticated.pop(client.id, None)
+        self._refused.pop(client.id, None)
         if self.by_id.pop(client.id, None) is not None:
             self._throttled.pop(client.id, None)
             self._of_closed = _sum_of(self._of_closed, [client])

@@ -10,8 +10,8 @@ import pytest
 import uvloop
 
 from respraft.config import HttpConfig
+from respraft.config.open_files import shares
 from respraft.monitoring.http import (
-    CONNECTIONS_MAX,
     HEAD_BYTES_MAX,
     METRICS_PER_SECOND_MAX,
     REQUEST_SECONDS_MAX,
@@ -323,7 +323,7 @@ def test_a_connection_without_requests_is_closed() -> None:
 
 def test_idle_connections_do_not_prevent_a_health_check() -> None:
     async def scenario(client: Client) -> None:
-        silent = [await client.open() for _ in range(CONNECTIONS_MAX)]
+        silent = [await client.open() for _ in range(shares().strangers)]
         assert (await client.ask(request("/livez")))[0] == 200
         reader, _ = silent[0]
         assert await reader.read() == b""
@@ -336,7 +336,7 @@ def test_idle_connections_do_not_prevent_a_health_check() -> None:
 def test_a_host_with_many_connections_loses_only_its_own() -> None:
     async def scenario(client: Client) -> None:
         scraper, scraping = await client.open(host="127.0.0.2")
-        silent = [await client.open() for _ in range(2 * CONNECTIONS_MAX)]
+        silent = [await client.open() for _ in range(2 * shares().strangers)]
         scraping.write(request("/metrics").encode())
         assert (await read_response(scraper))[0] == 200
         for _, writer in [*silent, (scraper, scraping)]:
@@ -348,7 +348,7 @@ def test_a_host_with_many_connections_loses_only_its_own() -> None:
 def test_a_connection_with_requests_is_kept_longer_than_an_idle_one() -> None:
     async def scenario(client: Client) -> None:
         first, asking = await client.open()
-        others = [await client.open() for _ in range(CONNECTIONS_MAX - 1)]
+        others = [await client.open() for _ in range(shares().strangers - 1)]
         for _ in range(2):
             asking.write(request("/livez").encode())
             assert (await read_response(first))[0] == 200

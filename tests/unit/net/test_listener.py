@@ -3,9 +3,14 @@
 import asyncio
 import socket
 
+import pytest
 import uvloop
 
-from respraft.net.listener import HANDLES, IDLE_S, Listener
+from respraft.config import OFF, OPTIONAL, REQUIRED, TlsConfig
+from respraft.net.listener import HANDLES, IDLE_S, PROBES, Listener
+from respraft.net.resolver import Resolver
+from respraft.net.tls import Certificates, Incoming
+from tests.integration.certificates import Files
 from tests.integration.ports import LOOPBACK, free_ports
 
 
@@ -21,7 +26,7 @@ def test_many_clients_are_accepted_in_one_pass() -> None:
             accepted += 1
             return asyncio.Protocol()
 
-        listener = await Listener.open(accept, LOOPBACK, port)
+        listener = await Listener.open(accept, LOOPBACK, port, handles=HANDLES)
         clients = [socket.create_connection((LOOPBACK, port)) for _ in range(3 * HANDLES)]
         counts = []
         while accepted < len(clients):
@@ -54,22 +59,42 @@ def test_a_closed_listener_accepts_nobody() -> None:
     assert uvloop.run(refused())
 
 
-def test_the_kernel_notices_that_the_host_of_an_idle_client_has_failed() -> None:
-    (port,) = free_ports(1)
-
-    async def options() -> tuple[int, int]:
+@pytest.mark.parametrize("run", [uvloop.run, asyncio.run])
+@pytest.mark.parametrize(("mode", "client_has_tls"), [(OFF, False), (OPTIONAL, False), (REQUIRED, True)])
+def test_all_connections_get_keepalive_and_no_delay(tmp_path, run, mode, client_has_tls) -> None:
+    async def options() -> list[int]:
         accepted = asyncio.get_running_loop().create_future()
 
         class Accepted(asyncio.Protocol):
             def connection_made(self, transport: asyncio.BaseTransport) -> None:
-                accepted.set_result(transport.get_extra_info("socket"))
+                accepted.set_result(transport)
 
-        listener = await Listener.open(Accepted, LOOPBACK, port)
-        with socket.create_connection((LOOPBACK, port)):
-            connection = await accepted
-            alive = connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-            idle_s = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+        certificates = Certificates(TlsConfig(**Files(tmp_path).settings(mode)["tls"]))
+        tls = None if mode == OFF else Incoming(mode=mode, context=certificates.for_clients, warn=print)
+        listener = await Listener.open(Accepted, LOOPBACK, 0, tls=tls)
+        context = certificates.outgoing() if client_has_tls else None
+        _, writer = await asyncio.open_connection(LOOPBACK, listener.port, ssl=context)
+        writer.write(b"PING")
+        transport = await accepted
+        connection = transport.get_extra_info("socket")
+        names = (socket.TCP_KEEPIDLE, socket.TCP_KEEPCNT, socket.TCP_NODELAY)
+        found = [connection.getsockopt(socket.IPPROTO_TCP, name) for name in names]
+        found.append(connection.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE))
+        transport.abort()
+        writer.transport.abort()
         listener.close()
-        return alive, idle_s
+        return found
 
-    assert uvloop.run(options()) == (1, IDLE_S)
+    assert run(options()) == [IDLE_S, PROBES, 1, 1]
+
+
+def test_a_name_may_have_addresses_that_this_host_lacks() -> None:
+    async def port_for(*addresses: str) -> int:
+        resolver = Resolver(lambda _: list(addresses))
+        listener = await Listener.open(asyncio.Protocol, "node.test", 0, resolver=resolver)
+        listener.close()
+        return listener.port
+
+    assert uvloop.run(port_for("192.0.2.1", LOOPBACK))
+    with pytest.raises(OSError, match="Cannot assign requested address"):
+        uvloop.run(port_for("192.0.2.1"))

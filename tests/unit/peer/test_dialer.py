@@ -1,14 +1,18 @@
 """The pause before the next attempt to dial, and a busy event loop. For the rest see test_network.py."""
 
 import asyncio
+import contextlib
 import random
+import socket
+import threading
 import time
 
 import pytest
 
 from respraft.net.limited_log import LimitedLog
+from respraft.net.resolver import Resolver
 from respraft.net.tls import Outgoing
-from respraft.peer.dialer import Backoff, Dialer
+from respraft.peer.dialer import Backoff, Dialer, connect_to_any
 from respraft.peer.handshake import Dialing
 from respraft.peer.link import SendingLink, Traffic
 from tests.unit.peer.support import (
@@ -94,5 +98,46 @@ def test_a_connection_that_is_made_too_late_is_replaced() -> None:
         await owner.until_event("up", 2)
         assert (dialer.attempts, dialer.errors) == (2, 1)
         await dialer.close("the test ends", 1.0)
+
+    run_with_nodes(whole)
+
+
+def test_the_time_for_connecting_begins_after_the_lookup() -> None:
+    async def whole(nodes: Nodes) -> None:
+        network, _ = await nodes.start(2)
+        loop, answer = asyncio.get_running_loop(), threading.Event()
+
+        def lookup(_host: str) -> list[str]:
+            answer.wait()
+            return ["127.0.0.1"]
+
+        address = ("node.test", network.port)
+        connecting = loop.create_task(
+            connect_to_any(asyncio.Protocol, address, Outgoing(), CONNECT_MS, Resolver(lookup))
+        )
+        done, _ = await asyncio.wait([connecting], timeout=2 * CONNECT_MS / 1000)
+        answer.set()
+        assert not done
+        with contextlib.suppress(TimeoutError):  # The host is busy.
+            await connecting
+
+    run_with_nodes(whole)
+
+
+def test_an_address_that_does_not_answer_does_not_hide_the_next_one() -> None:
+    async def whole(_nodes: Nodes) -> None:
+        with socket.create_server(("127.0.0.2", 0), backlog=0) as full:
+            port = full.getsockname()[1]
+            with (
+                socket.create_connection(("127.0.0.2", port)),
+                socket.create_server(("127.0.0.3", port)) as free,
+            ):
+                resolver = Resolver(lambda _: ["127.0.0.2", "127.0.0.3"])
+                with pytest.raises(TimeoutError):
+                    await connect_to_any(
+                        asyncio.Protocol, ("node.test", port), Outgoing(), CONNECT_MS, resolver
+                    )
+                await connect_to_any(asyncio.Protocol, ("node.test", port), Outgoing(), 60_000, resolver)
+                free.accept()[0].close()
 
     run_with_nodes(whole)

@@ -6,9 +6,9 @@ import struct
 
 import pytest
 
+from respraft.config.open_files import shares
 from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import Dialing
-from respraft.peer.network import UNKNOWN_PEERS_MAX
 from tests.integration.ports import free_ports
 from tests.unit.peer.support import (
     PATIENCE_S,
@@ -390,7 +390,7 @@ def test_a_peer_that_does_not_answer_is_dialled_again() -> None:
 def test_the_number_of_connections_in_their_handshake_is_limited() -> None:
     async def whole(nodes: Nodes) -> None:
         one, first = await nodes.start(1, config=peer_config(handshake_timeout_ms=60_000))
-        connections = [await RawConnection.open(one.port) for _ in range(UNKNOWN_PEERS_MAX + 5)]
+        connections = [await RawConnection.open(one.port) for _ in range(shares().strangers + 5)]
         assert (
             await asyncio.gather(*(connection.until_closed() for connection in connections[:5])) == [b""] * 5
         )

@@ -1,0 +1,108 @@
+"""The limit on open files of this process, and how a node divides it.
+
+Each user of file descriptors has a bound that follows the limit, and clients get the rest. So no number of
+connections can take the descriptors that storage and peers need.
+"""
+
+import contextlib
+import resource
+from dataclasses import dataclass, replace
+from typing import Final
+
+from respraft.config.schema import OFF, Config
+from respraft.config.values import NO_ADDRESS, ConfigError
+
+LIMIT_MAX: Final = 1 << 20
+"""Enough for the highest `client.max_clients`. Some hosts have a hard limit of a billion."""
+
+REFUSED_MAX: Final = 32
+"""Clients that were refused, and whose connections are not closed yet."""
+
+OTHER_FILES: Final = 112
+"""The event loop, listening sockets, the files that RocksDB writes, snapshots, backups, workers, and the
+links to a dozen peers."""
+
+FILES_PER_MEMBER: Final = 3
+"""Two links and a snapshot."""
+
+REMEDY: Final = (
+    "Raise the limit on open files (`ulimit -n`, LimitNOFILE of systemd, `--ulimit nofile` of Docker)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Shares:
+    """The most descriptors for each purpose."""
+
+    limit: int
+
+    @property
+    def state(self) -> int:
+        """Open files of the state. Each keeps its index and filter in memory: 1.3 MB for a file of 64 MiB."""
+        return self._part(8, 32, 512)
+
+    @property
+    def log(self) -> int:
+        """Open files of the log."""
+        return self._part(32, 20, 128)
+
+    @property
+    def strangers(self) -> int:
+        """Connections to the HTTP port, and connections to the peer port that are in their handshake."""
+        return self._part(16, 8, 64)
+
+    @property
+    def handshakes(self) -> int:
+        """Connections to one TLS port that have not completed their TLS handshake."""
+        return self._part(32, 8, 1024)
+
+    def clients(self, config: Config) -> int:
+        """Return what is left for clients. It may be negative."""
+        ports = [each for each in (config.client, config.peer, config.http) if each.listen != NO_ADDRESS]
+        reserved = OTHER_FILES + FILES_PER_MEMBER * len(config.cluster.members) + self.state + self.log
+        reserved += REFUSED_MAX + self.strangers * (len(ports) - 1)
+        return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)
+
+    def _part(self, divisor: int, least: int, most: int) -> int:
+        return max(least, min(self.limit // divisor, most))
+
+
+def shares() -> Shares:
+    """Return the shares of the present soft limit."""
+    return Shares(_bounded(resource.getrlimit(resource.RLIMIT_NOFILE)[0]))
+
+
+def raise_limit() -> None:
+    """Raise the soft limit to the hard limit. Only for a process that is nothing but a node."""
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if _bounded(hard) > shares().limit:
+        with contextlib.suppress(OSError, ValueError):  # A sandbox forbids it. The shares follow the limit.
+            resource.setrlimit(resource.RLIMIT_NOFILE, (_bounded(hard), hard))
+
+
+def with_room_for_clients(config: Config, within: Shares, spare: int = 0) -> tuple[Config, str]:
+    """Lower `client.max_clients` to what the limit allows. Return the configuration, and a warning or "".
+
+    Args:
+        config: Has a port for clients.
+        within: The limit.
+        spare: Descriptors that are left to the program around the node, as far as possible.
+
+    Raises:
+        ConfigError: The limit has no room for a client.
+    """
+    wanted, room = config.client.max_clients, within.clients(config)
+    if room < 1:
+        raise ConfigError(f"this process may open only {within.limit} files, too few for a node. {REMEDY}")
+    room = max(room - spare, (room + 1) // 2)
+    if wanted <= room:
+        return config, ""
+    warning = (
+        f"client.max_clients (maxclients) is lowered from {wanted} to {room}, because this process may open "
+        f"only {within.limit} files, and storage and peers need some of them. {REMEDY}"
+    )
+    return replace(config, client=replace(config.client, max_clients=room)), warning
+
+
+def _bounded(limit: int) -> int:
+    return LIMIT_MAX if limit == resource.RLIM_INFINITY else min(limit, LIMIT_MAX)

@@ -1,0 +1,212 @@
+"""Resolves host names, so that slow or failing DNS disturbs a node as little as possible.
+
+A lookup cannot be cancelled, so it has a thread of its own, which no other work needs and no exit waits for.
+All who ask for a name share its lookup. An answer is kept even if it comes after they have given up.
+
+Each request looks the name up again, so a changed address is noticed. If the answer does not come at once,
+or is an error, the last good addresses stay in use. They are kept in memory only.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+import logging
+import socket
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+from typing import Final
+
+from respraft.net.limited_log import LimitedLog
+
+LOOKUP_S: Final = 12.0
+"""How long to wait for the first address of a name. A name server that is down costs 5 s, and there may be
+two of them."""
+
+START_S: Final = 60.0
+"""The same at the start of a node, which ends if it cannot resolve the address that it listens on."""
+
+FRESH_S: Final = 0.1
+"""How long to wait for a new answer if there is an earlier one."""
+
+SLOW_S: Final = 2.0
+"""A lookup that takes longer is reported."""
+
+REPORTED_S: Final = 60.0
+"""How long a problem is reported after its lookup. A name is not looked up while its connection works."""
+
+LOOKUPS_MAX: Final = 3
+"""Lookups of one name at a time. A further one begins only if the others have reached their timeout."""
+
+NAMES_MAX: Final = 256
+
+_log: Final = logging.getLogger("respraft.dns")
+
+
+class LookupFailed(OSError):
+    """A name has no known address. The text names DNS."""
+
+
+@dataclass(slots=True)
+class _Name:
+    addresses: list[str] = field(default_factory=list)
+    """The last good answer, in the order in which to try them."""
+    running: dict[Future[None], float] = field(default_factory=dict)
+    """The lookups with their start times, the oldest first."""
+    problem: str = ""
+    problem_s: float = 0.0
+
+
+def ask_system(host: str) -> list[str]:
+    """Return the addresses of a name, as the C library finds them. Blocks. Raises OSError or UnicodeError."""
+    addresses = []
+    for *_, place in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM):
+        scope = place[3] if len(place) == 4 else 0  # The interface of a link-local IPv6 address.
+        addresses.append(f"{place[0]}%{scope}" if scope else str(place[0]))
+    return list(dict.fromkeys(addresses))
+
+
+class Resolver:
+    """The names that a process has looked up. Any thread and any event loop may use it."""
+
+    def __init__(
+        self,
+        lookup: Callable[[str], list[str]] = ask_system,
+        *,
+        timeout_s: float = LOOKUP_S,
+        fresh_s: float = FRESH_S,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._lookup = lookup
+        self._timeout_s = timeout_s
+        self._fresh_s = fresh_s
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._names: dict[str, _Name] = {}  # The one that was asked for last is at the end.
+        self._limited_log = LimitedLog(clock, _log)
+
+    async def resolve(self, host: str) -> list[str]:
+        """Return the numeric addresses of a host. Raises LookupFailed."""
+        if _is_numeric(host):
+            return [host]
+        with self._lock:
+            name = self._name(host)
+            lookup = self._begin(host, name)
+            age_s = self._clock() - name.running[lookup]
+            wait_s = self._fresh_s - age_s if name.addresses else self._timeout_s
+        if wait_s > 0:
+            await _wait(lookup, wait_s)
+        return self._result(host, name, lookup)
+
+    def resolve_at_start(self, host: str, timeout_s: float = START_S) -> list[str]:
+        """As `resolve`, but it blocks. No thread is left when it returns, so the process may fork."""
+        if _is_numeric(host):
+            return [host]
+        lookup: Future[None] = Future()
+        with self._lock:
+            name = self._name(host)
+            if name.addresses:
+                return list(name.addresses)
+            thread = self._start_thread(host, name, lookup)
+        thread.join(timeout_s)
+        return self._result(host, name, lookup)
+
+    def try_last(self, host: str, address: str) -> None:
+        """Note that an address does not answer. The other addresses of the host are tried before it."""
+        with self._lock:
+            if (name := self._names.get(host)) is not None:
+                name.addresses.sort(key=address.__eq__)
+
+    def problems(self) -> list[str]:
+        """Return a sentence for each name whose last lookup has failed or was slow, a short time ago."""
+        with self._lock:
+            since_s = self._clock() - REPORTED_S
+            return sorted(
+                each.problem for each in self._names.values() if each.problem and each.problem_s > since_s
+            )
+
+    def _name(self, host: str) -> _Name:
+        name = self._names[host] = self._names.pop(host, _Name())
+        if len(self._names) > NAMES_MAX:
+            del self._names[next(iter(self._names))]
+        return name
+
+    def _begin(self, host: str, name: _Name) -> Future[None]:
+        """Return the newest lookup of a name. Begin one unless there is hope for one that runs."""
+        since_s = self._clock() - self._timeout_s
+        if len(name.running) < LOOKUPS_MAX and all(each < since_s for each in name.running.values()):
+            self._start_thread(host, name, Future())
+        return next(reversed(name.running))
+
+    def _start_thread(self, host: str, name: _Name, lookup: Future[None]) -> threading.Thread:
+        thread = threading.Thread(
+            target=self._run, args=(host, name, lookup), name="respraft-dns", daemon=True
+        )
+        try:
+            thread.start()
+        except RuntimeError as error:  # The host allows no more threads.
+            raise LookupFailed(f"the DNS lookup of {host} cannot begin: {error}") from error
+        name.running[lookup] = self._clock()  # The thread waits for the lock.
+        return thread
+
+    def _run(self, host: str, name: _Name, lookup: Future[None]) -> None:
+        found: list[str] = []
+        problem = ""
+        try:
+            found = self._lookup(host)
+        except (OSError, ValueError) as error:  # ValueError: the name is not valid.
+            problem = f"has failed: {getattr(error, 'strerror', None) or error}"
+        with self._lock:
+            if self._clock() - name.running.pop(lookup) > SLOW_S:
+                problem = problem or f"takes more than {SLOW_S:g} s"
+            if found and set(found) != set(name.addresses):
+                if name.addresses:
+                    _log.info("DNS has a new address for %s: %s", host, ", ".join(found))
+                name.addresses = found
+            self._report(host, name, problem)
+        lookup.set_result(None)
+
+    def _result(self, host: str, name: _Name, lookup: Future[None]) -> list[str]:
+        with self._lock:
+            began_s = name.running.get(lookup)
+            if began_s is not None and (not name.addresses or self._clock() - began_s > SLOW_S):
+                self._report(host, name, "gets no answer in time")
+            if not name.addresses:
+                raise LookupFailed(name.problem)
+            return list(name.addresses)
+
+    def _report(self, host: str, name: _Name, problem: str) -> None:
+        name.problem, name.problem_s = problem and f"the DNS lookup of {host} {problem}", self._clock()
+        if problem:
+            in_use = f" The node uses {', '.join(name.addresses)}." if name.addresses else ""
+            self._limited_log.warn(
+                f"{name.problem}.{in_use} Check the name, and the name servers in /etc/resolv.conf"
+            )
+
+
+RESOLVER: Final = Resolver()
+"""For all nodes of this process."""
+
+
+def _is_numeric(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+async def _wait(lookup: Future[None], seconds: float) -> None:
+    """Wait until a lookup has ended, or the time is over. The lookup may outlive the event loop."""
+    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+
+    def tell(_lookup: Future[None]) -> None:
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(ended.set)
+
+    lookup.add_done_callback(tell)
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await ended.wait()

@@ -1,0 +1,95 @@
+"""Nodes on a host with few file descriptors, or with a name server that fails."""
+
+import contextlib
+import os
+import resource
+import socket
+import ssl
+from pathlib import Path
+
+import pytest
+import redis
+
+from respraft.config.open_files import raise_limit
+from tests.integration.certificates import Files
+from tests.integration.cluster import REPOSITORY, ClusterFactory
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK
+
+LIMIT = 384
+
+NAME_SERVER = """
+import pathlib, socket
+system = socket.getaddrinfo
+def getaddrinfo(host, *args, **kwargs):
+    if host.endswith(".test"):
+        if pathlib.Path(__file__).with_name("down").exists():
+            raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+        host = "127.0.0.1"
+    return system(host, *args, **kwargs)
+socket.getaddrinfo = getaddrinfo
+"""
+
+
+def beginning_with(directory: Path, code: str) -> dict[str, str]:
+    """Return an environment in which Python runs some code first."""
+    (directory / "sitecustomize.py").write_text(code)
+    return {"PYTHONPATH": f"{directory}:{REPOSITORY}"}
+
+
+def half_open(kind: str, port: int, context: ssl.SSLContext) -> socket.socket:
+    """Return a connection that goes no further, and is never closed by its client."""
+    connection = socket.create_connection((LOOPBACK, port), 60)
+    if kind == "begun":
+        connection.sendall(b"\x16\x03\x01")
+    elif kind == "with TLS":
+        return context.wrap_socket(connection, server_hostname=LOOPBACK)
+    return connection
+
+
+@pytest.mark.parametrize("mode", ["off", "optional"])
+def test_idle_connections_leave_descriptors_for_storage(make_cluster: ClusterFactory, tmp_path, mode):
+    raise_limit()
+    files = Files(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(files.authorities)
+    context.load_cert_chain(files.certificate, files.key)
+    code = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, (128, {LIMIT}))"
+    settings = files.settings(mode) if mode != "off" else {}
+    cluster = make_cluster(
+        nodes=1, settings=settings, environments={1: beginning_with(tmp_path, code)}
+    ).start()
+    node = cluster.nodes[1]
+    with cluster.client(1) as client, contextlib.ExitStack() as held:
+        assert resource.prlimit(cluster.pid(1), resource.RLIMIT_NOFILE) == (LIMIT, LIMIT)
+        most = int(client.config_get("maxclients")["maxclients"])
+        assert f"is lowered from 10000 to {most}" in cluster.log_text(1)
+        with pytest.raises(redis.ResponseError, match=f"number of clients, try with {most}$"):
+            client.config_set("maxclients", most + 1)
+        for kind in ("with TLS", "begun", "silent") if settings else ("silent",):
+            for port in (node.client_port, node.peer_port, node.http_port):
+                for _ in range(LIMIT if kind != "with TLS" or port == node.client_port else LIMIT // 4):
+                    held.enter_context(half_open(kind, port, context))
+        assert cluster.http(1, "/readyz")[0] == 200
+        assert len(os.listdir(f"/proc/{cluster.pid(1)}/fd")) < LIMIT - 64  # noqa: PTH208
+        assert client.set("key", "value")
+        assert client.execute_command("RAFT.SNAPSHOT", "NOW")
+    assert "Too many open files" not in cluster.log_text(1)
+
+
+def test_nodes_find_each_other_again_while_dns_is_down(make_cluster: ClusterFactory, tmp_path):
+    environment = beginning_with(tmp_path, NAME_SERVER)
+    cluster = make_cluster(nodes=2, environments={1: environment})
+    file = cluster.nodes[1].directory / "respraft.toml"
+    file.write_text(file.read_text().replace(f'listen = "{LOOPBACK}', 'listen = "one.test'))
+    for node in cluster.nodes.values():
+        file = node.directory / "respraft.toml"
+        port = cluster.nodes[2].peer_port
+        file.write_text(file.read_text().replace(f'peer = "{LOOPBACK}:{port}"', f'peer = "two.test:{port}"'))
+    cluster.start()
+    (tmp_path / "down").touch()
+    cluster.kill(2)
+    eventually(lambda: "the DNS lookup of two.test has failed" in cluster.log_text(1))
+    cluster.start(2)
+    with cluster.client(1) as client:
+        assert client.set("key", "value")

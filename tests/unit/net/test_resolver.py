@@ -1,0 +1,128 @@
+"""Host names, with a name server that the test answers for."""
+
+import asyncio
+import queue
+import socket
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from respraft.net.resolver import LOOKUP_S, LOOKUPS_MAX, REPORTED_S, LookupFailed, Resolver
+
+NAME = "node.test"
+PATIENT_S = 60.0
+FAILURE = socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
+
+
+class NameServer:
+    """Each lookup waits for its answer."""
+
+    def __init__(self) -> None:
+        self.now_s = 0.0
+        self._answers: queue.SimpleQueue[list[str] | Exception] = queue.SimpleQueue()
+        self._others = set(threading.enumerate())
+
+    def resolver(self, *, timeout_s: float = PATIENT_S, fresh_s: float = PATIENT_S) -> Resolver:
+        return Resolver(self._lookup, timeout_s=timeout_s, fresh_s=fresh_s, clock=lambda: self.now_s)
+
+    def lookups(self) -> list[threading.Thread]:
+        return [
+            each for each in threading.enumerate() if each.name == "respraft-dns" and each not in self._others
+        ]
+
+    def will_answer(self, answer: list[str] | Exception) -> None:
+        self._answers.put(answer)
+
+    def answer_all(self, answer: list[str] | Exception) -> None:
+        threads = self.lookups()
+        for _ in threads:
+            self.will_answer(answer)
+        for thread in threads:
+            thread.join()
+
+    def _lookup(self, _host: str) -> list[str]:
+        answer = self._answers.get()
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+
+@pytest.fixture
+def server() -> Iterator[NameServer]:
+    made = NameServer()
+    yield made
+    made.answer_all(FAILURE)
+
+
+def resolve(resolver: Resolver, host: str = NAME) -> list[str]:
+    return asyncio.run(resolver.resolve(host))
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
+def test_an_address_needs_no_lookup(server, address):
+    assert resolve(server.resolver(), address) == server.resolver().resolve_at_start(address) == [address]
+
+
+def test_a_changed_address_is_noticed(server):
+    resolver = server.resolver()
+    for address in ("127.0.0.1", "127.0.0.2"):
+        server.will_answer([address])
+        assert resolve(resolver) == [address]
+    assert not resolver.problems()
+
+
+@pytest.mark.parametrize("error", [FAILURE, UnicodeError("label too long")])
+def test_a_failure_names_dns(server, caplog, error):
+    server.will_answer(error)
+    with pytest.raises(LookupFailed, match=f"the DNS lookup of {NAME} has failed: (Temporary|label)"):
+        resolve(server.resolver())
+    assert f"the DNS lookup of {NAME} has failed" in caplog.text
+
+
+def test_the_last_good_address_outlasts_a_failure(server):
+    resolver = server.resolver()
+    for answer in (["127.0.0.1"], FAILURE):
+        server.will_answer(answer)
+        assert resolve(resolver) == ["127.0.0.1"]
+    assert resolver.problems() == [f"the DNS lookup of {NAME} has failed: {FAILURE.strerror}"]
+    server.now_s += REPORTED_S + 1
+    assert not resolver.problems()
+
+
+def test_a_slow_lookup_delays_nobody_who_has_an_address(server):
+    resolver = server.resolver(fresh_s=0.001)
+    server.will_answer(["127.0.0.1"])
+    resolver.resolve_at_start(NAME)
+    assert resolve(resolver) == ["127.0.0.1"]
+    server.now_s += 5
+    server.answer_all(["127.0.0.2"])
+    assert resolver.problems() == [f"the DNS lookup of {NAME} takes more than 2 s"]
+    assert resolve(resolver) == ["127.0.0.2"]
+
+
+def test_an_answer_counts_after_its_timeout(server):
+    resolver = server.resolver(timeout_s=0.001, fresh_s=0.001)
+    with pytest.raises(LookupFailed, match="gets no answer in time"):
+        resolve(resolver)
+    server.answer_all(["127.0.0.1"])
+    assert resolve(resolver) == ["127.0.0.1"]
+
+
+def test_lookups_that_hang_take_few_threads(server):
+    resolver = server.resolver(timeout_s=0.001)
+    for attempts, threads in ((3, 1), (1, 2), (1, LOOKUPS_MAX), (1, LOOKUPS_MAX)):
+        for _ in range(attempts):
+            with pytest.raises(LookupFailed):
+                resolve(resolver)
+        assert len(server.lookups()) == threads
+        server.now_s += LOOKUP_S
+
+
+def test_a_start_looks_a_name_up_once_and_leaves_no_thread(server):
+    resolver = server.resolver()
+    server.will_answer(["127.0.0.1"])
+    assert resolver.resolve_at_start(NAME) == resolver.resolve_at_start(NAME) == ["127.0.0.1"]
+    assert not server.lookups()
+    with pytest.raises(LookupFailed, match="gets no answer in time"):
+        resolver.resolve_at_start("other.test", timeout_s=0.001)
