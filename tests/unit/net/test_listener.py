@@ -96,5 +96,5 @@ def test_a_name_may_have_addresses_that_this_host_lacks() -> None:
         return listener.port
 
     assert uvloop.run(port_for("192.0.2.1", LOOPBACK))
-    with pytest.raises(OSError, match="Cannot assign requested address"):
+    with pytest.raises(OSError, match="cannot assign requested address"):
         uvloop.run(port_for("192.0.2.1"))
