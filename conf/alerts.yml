@@ -273,8 +273,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the clocks of the nodes differ by {{ $value | printf \"%.1f\" }} s"
-          description: Keys may expire too early or too late by this time. Synchronise the clocks of all nodes.
+          summary: "{{ $labels.instance }}: the clock of a node differs from the time of the cluster by {{ $value | printf \"%.1f\" }} s"
+          description: Absolute times become wrong if most clocks are. `respraft status` names the node. Synchronise its clock.
 
       - alert: RespraftConnectionsRejected
         expr: rate(respraft_rejected_connections_total[5m]) > 0

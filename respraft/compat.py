@@ -99,6 +99,8 @@ class Compat:
         """The state contains a fingerprint (`replica/fingerprints.py`)."""
         self.long_commands: Final = level >= LONG_COMMANDS_LEVEL
         """A write that reaches a limit for work is no error: it runs in a worker (`replica/gate.py`)."""
+        self.wall_offset: Final = level >= 3
+        """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
 

@@ -19,6 +19,7 @@ from typing import Final
 import msgspec
 
 from respraft.config import Config, ConfigError, MemberConfig, parse_address
+from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import SnapshotPoint
 from respraft.raft.ready import HardState
@@ -80,7 +81,8 @@ def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> Non
         node: The only member.
     """
     index, _, time_ms = decode_applied(store.get(META_PREFIX + META_APPLIED))
-    silent_s = max(0.0, time.time() - time_ms / 1000)
+    unix_ms = UnixTime(store.get(META_PREFIX + META_WALL_OFFSET)).from_log(time_ms)
+    silent_s = max(0.0, time.time() - unix_ms / 1000)
     point = SnapshotPoint(index + GAP_MIN + int(silent_s * ENTRIES_PER_SECOND_MAX), FIRST_TERM, time_ms)
     incarnation = log.identity().incarnation
     member = Member(node.id, node.peer, node.client, incarnation, voter=True)

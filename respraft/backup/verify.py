@@ -24,6 +24,7 @@ from respraft.keyspace.record import (
     decode_counts,
     decode_record,
 )
+from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
@@ -91,4 +92,5 @@ def _report(store: RocksStateStore, read: Callable[[int], object]) -> Report:
         if tuple(found) != known:
             raise ValueError(f"database {number} has {found[0]} keys, and its counter says {known[0]}")
     index, _, time_ms = decode_applied(store.get(META + META_APPLIED))
+    time_ms = UnixTime(store.get(META + META_WALL_OFFSET)).from_log(time_ms)
     return Report(index, time_ms, sum(counts[number][0] for number in range(DATABASES)), rows)

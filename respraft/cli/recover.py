@@ -13,11 +13,10 @@ recovered as well, are refused. They come back through `respraft repair --rejoin
 """
 
 import secrets
-import time
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Final
 
+from respraft.cli.entry_time import entries_up_to, written_at
 from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, Entry
@@ -27,9 +26,6 @@ from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.storage.state_files import read_stopped
-
-_READ_BYTES: Final = 8 << 20
-"""Memory for each part of the log."""
 
 
 class RecoverRefused(ConfigError):
@@ -47,14 +43,14 @@ class Survivor:
     time_ms: int
     """The time of its last log entry."""
     members: tuple[Member, ...]
+    written_at: str
 
     def report(self) -> str:
         """Return what an operator must know to decide."""
         others = ", ".join([str(member.id) for member in self.members if member.id != self.node_id])
-        last = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(self.time_ms / 1000))
         return (
             f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others}.\n"
-            f"Its last write is from {last}: term {self.term}, entry {self.index}.\n"
+            f"Its last write is from {self.written_at}: term {self.term}, entry {self.index}.\n"
             "\n"
             "Writes that the other nodes have acknowledged without this node will be LOST.\n"
             "If other nodes can still start, run this command there, too, and answer no. Then recover only\n"
@@ -122,21 +118,18 @@ def _look(config: Config, log: LogStore) -> Survivor:
     point = log.base()
     term, time_ms = point.term, point.time_ms
     if last >= log.first_index():
-        [entry] = log.entries(last, last + 1, _READ_BYTES)
+        [entry] = log.entries(last, last + 1, 0)
         term, time_ms = entry.term, entry.time_ms
-    return Survivor(identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members)
+    moment = written_at(config, log, last, time_ms)
+    return Survivor(identity.node_id, identity.cluster_id, last, term, time_ms, configuration.members, moment)
 
 
 def _newest(config: Config, log: LogStore) -> Configuration:
     """Return the last configuration in the log, or that of the state."""
     newest: Configuration | None = None
-    position, last = log.first_index(), log.last_index()
-    while position <= last:
-        entries = log.entries(position, last + 1, _READ_BYTES)
-        for entry in entries:
-            if entry.kind == KIND_CONFIGURATION:
-                newest = Configuration.decode(entry.payload)
-        position = entries[-1].index + 1
+    for entry in entries_up_to(log, log.last_index()):
+        if entry.kind == KIND_CONFIGURATION:
+            newest = Configuration.decode(entry.payload)
     if newest is not None:
         return newest
     stored = read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_CONFIGURATION)

@@ -7,12 +7,12 @@ Raft cannot see the difference between the two forms of the entry, so every memb
 the same change. A member that lacks the entry gets the empty one from the leader.
 """
 
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.cli.entry_time import written_at
 from respraft.config import Config, ConfigError
 from respraft.engine.acl_users import original
 from respraft.engine.multi import NAME as TRANSACTION
@@ -50,17 +50,17 @@ class Poison:
     entry: Entry
     lines: list[str]
     """Its commands, as redis-cli reads them."""
+    written_at: str
 
     def report(self) -> str:
         """Return what an operator must know to decide."""
         entry = self.entry
-        moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(entry.time_ms / 1000))
         shown = [
             line if len(line) <= LINE_CHARACTERS_MAX else f"{line[:LINE_CHARACTERS_MAX]} ..."
             for line in self.lines
         ]
         return (
-            f"Entry {entry.index} of term {entry.term}, from {moment}, has these commands:\n\n"
+            f"Entry {entry.index} of term {entry.term}, from {self.written_at}, has these commands:\n\n"
             + "".join([f"    {line}\n" for line in shown])
             + "\nAll of them will be DROPPED. They may have been acknowledged, if some node has applied them."
         )
@@ -136,7 +136,8 @@ def _look(config: Config, log: RocksLog, index: int, term: int) -> Poison:
     except UnknownPayload as error:
         reason = error if entry.payload else "it is empty"
         raise SkipRefused(f"entry {index} cannot be skipped: {reason}. Nothing was changed") from error
-    return Poison(entry, _lines(_as_sent(commands, databases or [0] * len(commands))))
+    lines = _lines(_as_sent(commands, databases or [0] * len(commands)))
+    return Poison(entry, lines, written_at(config, log, index, entry.time_ms))
 
 
 def _as_sent(commands: Sequence[Command], databases: Sequence[int]) -> Iterator[tuple[int, Command]]:

@@ -1,17 +1,18 @@
 """Key expiry: EXPIRE, TTL, PERSIST and their variants, and the options that SET and GETEX share.
 
-An expire time is a Unix time in milliseconds. A TTL is added to the command's time, which for writes is the
-log time, so every node computes the same expire time. A key has expired once that time is reached.
+An expire time is a log time in milliseconds, so every node computes the same one. A TTL is added to the
+command's time, and a Unix time is converted. A key has expired once its expire time is reached.
 """
 
 from collections.abc import Collection, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from respraft.engine.context import Context
 from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT
 from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.keyspace.unix_time import UnixTime
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error
 
 NO_KEY: Final = -2
@@ -23,11 +24,29 @@ _SECOND_MS: Final = 1000
 _HALF_SECOND_MS: Final = 500
 
 
+class Moment(Protocol):
+    """When a command runs: a part of `Context`."""
+
+    @property
+    def now_ms(self) -> int: ...
+
+    @property
+    def unix_time(self) -> UnixTime: ...
+
+
 class TimeUnit(NamedTuple):
     """The meaning of a time that a client sends."""
 
     scale: int  # Milliseconds in one unit.
     relative: bool  # Whether it counts from now, and not from 1970.
+
+    def expire_at(self, moment: Moment, given: int, command: str) -> int:
+        """Return the expire time that a number in this unit means. Raise ReplyError beyond 64 bits."""
+        given_ms = given * self.scale
+        expire_at = given_ms + moment.now_ms if self.relative else moment.unix_time.to_log(given_ms)
+        if given_ms < INT64_MIN or expire_at > INT64_MAX:
+            raise invalid_expire_time(command)
+        return expire_at
 
 
 TIME_UNITS: Final = {
@@ -49,10 +68,10 @@ class Options(NamedTuple):
     amount: bytes
     """The time itself, as the client sent it."""
 
-    def expire_at(self, now_ms: int, command: str) -> int:
+    def expire_at(self, moment: Moment, command: str) -> int:
         """Return the expire time that the options give. Raise ReplyError if Redis refuses it."""
         assert self.unit is not None, "the caller has looked"
-        return expiry_of_option(now_ms, self.amount, self.unit, command)
+        return expiry_of_option(moment, self.amount, self.unit, command)
 
 
 def parse_options(args: Args, start: int, flags: Collection[bytes]) -> Options:
@@ -85,19 +104,16 @@ def parse_options(args: Args, start: int, flags: Collection[bytes]) -> Options:
     return Options(given, unit, amount)
 
 
-def expiry_of_option(now_ms: int, amount: bytes, unit: TimeUnit, command: str) -> int:
+def expiry_of_option(moment: Moment, amount: bytes, unit: TimeUnit, command: str) -> int:
     """Return the expire time that an option such as EX 10 means. The error text names the command.
 
     Raises:
         ReplyError: `amount` is no integer or not positive, or the expire time needs more than 64 bits.
     """
     given = parse_int64(amount)
-    expire_at = given * unit.scale
-    if unit.relative:
-        expire_at += now_ms
-    if given <= 0 or expire_at > INT64_MAX:
+    if given <= 0:
         raise invalid_expire_time(command)
-    return expire_at
+    return unit.expire_at(moment, given, command)
 
 
 @command("EXPIRE", arity=-3, flags=WRITE | FAST, keys=FIRST, work=2)
@@ -139,7 +155,7 @@ def ttl(ctx: Context, args: list[bytes]) -> int:
 @command("PTTL", arity=2, flags=READONLY | FAST, keys=FIRST)
 def pttl(ctx: Context, args: list[bytes]) -> int:
     """Return the TTL of a key in milliseconds."""
-    expire_at = pexpiretime(ctx, args)
+    expire_at = _expiry(ctx, args[1])
     return expire_at if expire_at < 0 else expire_at - ctx.now_ms
 
 
@@ -152,7 +168,12 @@ def expiretime(ctx: Context, args: list[bytes]) -> int:
 @command("PEXPIRETIME", arity=2, flags=READONLY | FAST, keys=FIRST)
 def pexpiretime(ctx: Context, args: list[bytes]) -> int:
     """Return the expire time of a key, in milliseconds."""
-    record = ctx.find(args[1])
+    return ctx.unix_time.from_log(_expiry(ctx, args[1]))
+
+
+def _expiry(ctx: Context, key: bytes) -> int:
+    """Return the expire time of a key, NO_EXPIRY or NO_KEY."""
+    record = ctx.find(key)
     if record is None:
         return NO_KEY
     return record.expire_at or NO_EXPIRY
@@ -181,13 +202,7 @@ def expire_key(ctx: Context, key: bytes, expire_at: int) -> None:
 def _expire(ctx: Context, args: list[bytes], unit: TimeUnit, command: str) -> int:
     """Give a key an expire time if the conditions allow it; return 1 if so."""
     conditions = parse_conditions(args[3:])
-    expire_at = parse_int64(args[2]) * unit.scale
-    if not INT64_MIN <= expire_at <= INT64_MAX:
-        raise invalid_expire_time(command)
-    if unit.relative:
-        expire_at += ctx.now_ms
-        if expire_at > INT64_MAX:
-            raise invalid_expire_time(command)
+    expire_at = unit.expire_at(ctx, parse_int64(args[2]), command)
     key = args[1]
     record = ctx.find(key)
     if record is None or not holds(conditions, record.expire_at, expire_at):

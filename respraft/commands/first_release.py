@@ -67,6 +67,7 @@ class _Entry:
     def __init__(self, keyspace: Keyspace, now_ms: int) -> None:
         self.databases = keyspace.databases
         self.now_ms = now_ms
+        self.unix_time = keyspace.unix_time
         self.database = 0
         self.revision = 0
         self.written = [0] * DATABASES
@@ -147,7 +148,7 @@ def _only_sets(name: bytes, args: Args) -> bool:
 def _set(entry: _Entry, args: Args) -> None:
     key = args[1]
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
-    expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry.now_ms, "set")
+    expire_at = NO_EXPIRE_TIME if options.unit is None else options.expire_at(entry, "set")
     if b"GET" in options.flags:
         entry.find(key)
     if (b"NX" in options.flags and entry.find(key)) or (b"XX" in options.flags and not entry.find(key)):
@@ -159,7 +160,7 @@ def _set(entry: _Entry, args: Args) -> None:
 
 
 def _setex(unit: bytes, entry: _Entry, args: Args) -> None:
-    entry.put(args[1], _String(args[3], expiry_of_option(entry.now_ms, args[2], TIME_UNITS[unit], "set")))
+    entry.put(args[1], _String(args[3], expiry_of_option(entry, args[2], TIME_UNITS[unit], "set")))
 
 
 def _getset(entry: _Entry, args: Args) -> None:
@@ -176,7 +177,7 @@ def _getex(entry: _Entry, args: Args) -> None:
     options = parse_options(args, 2, (b"PERSIST",))
     _require(entry.find(args[1]))
     if options.unit is not None:
-        entry.set_expiry(args[1], options.expire_at(entry.now_ms, "getex"))
+        entry.set_expiry(args[1], options.expire_at(entry, "getex"))
     elif options.flags:
         entry.set_expiry(args[1], NO_EXPIRE_TIME)
 

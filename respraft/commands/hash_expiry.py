@@ -19,7 +19,7 @@ from respraft.commands.expiry import (
 from respraft.engine.context import Context
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import HASH_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.engine.numbers import parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
@@ -86,7 +86,7 @@ def httl(ctx: Context, args: Args) -> list[int]:
 @command("HPTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hpttl(ctx: Context, args: Args) -> list[int]:
     """Return the TTL of each field in milliseconds."""
-    return [expire_at if expire_at < 0 else expire_at - ctx.now_ms for expire_at in hpexpiretime(ctx, args)]
+    return [expire_at if expire_at < 0 else expire_at - ctx.now_ms for expire_at in _expiries(ctx, args)]
 
 
 @command("HEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
@@ -98,6 +98,10 @@ def hexpiretime(ctx: Context, args: Args) -> list[int]:
 @command("HPEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hpexpiretime(ctx: Context, args: Args) -> list[int]:
     """Return the expire time of each field, in milliseconds."""
+    return list(map(ctx.unix_time.from_log, _expiries(ctx, args)))
+
+
+def _expiries(ctx: Context, args: Args) -> list[int]:
     fields = _parse_fields(args, 2, refusal=syntax_error())
     ctx.spend(len(fields))
     found = ctx.open(Hash, args[1])
@@ -256,10 +260,9 @@ def _find_fields(args: Args, start: int) -> int:
 def _parse_expiry(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
     """Return the expire time that a command asks for. It may be in the past."""
     given = parse_int64(amount)
-    expire_at = given * unit.scale + (ctx.now_ms if unit.relative else 0)
-    if given < 0 or expire_at > INT64_MAX:
+    if given < 0:
         raise invalid_expire_time(command)
-    return expire_at
+    return unit.expire_at(ctx, given, command)
 
 
 def _wrong_number() -> ReplyError:

@@ -217,8 +217,8 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     except BadValue:
         raise ReplyError("ERR", "Bad data format") from None
     deleted = ctx.delete(key)
-    if expire_at and not absolute:
-        expire_at += ctx.now_ms
+    if expire_at:
+        expire_at = ctx.unix_time.to_log(expire_at) if absolute else expire_at + ctx.now_ms
     if expire_at and expire_at <= ctx.now_ms:
         if deleted:
             ctx.notify(GENERIC_EVENT, "del", key)

@@ -37,7 +37,7 @@ def create_stream(ctx: Context, key: bytes, value: StreamValue) -> None:
     stream.max_deleted_id = value.max_deleted_id
     stream.added = value.added
     for group in value.groups:
-        _create_group(stream, group)
+        _create_group(ctx, stream, group)
     ctx.save(key, stream)
 
 
@@ -45,16 +45,21 @@ def _read_group(ctx: Context, group: Group) -> GroupValue:
     ctx.spend(group.pending + group.consumers)
     consumers = group.all_consumers()
     names = {consumer.number: consumer.name for consumer in consumers}
-    pending = [Pending(entry.id, names[entry.consumer], *entry[2:]) for entry in group.pending_entries()]
-    seen_ms = {consumer.name: consumer.seen_ms for consumer in consumers}
+    unix_ms = ctx.unix_time.from_log
+    pending = [
+        Pending(entry.id, names[entry.consumer], unix_ms(entry.delivered_ms), entry.deliveries)
+        for entry in group.pending_entries()
+    ]
+    seen_ms = {consumer.name: unix_ms(consumer.seen_ms) for consumer in consumers}
     return GroupValue(group.name, group.last_id, group.entries_read, pending, seen_ms)
 
 
-def _create_group(stream: Stream, value: GroupValue) -> None:
+def _create_group(ctx: Context, stream: Stream, value: GroupValue) -> None:
     read = stream.entries_up_to(value.last_id) if value.entries_read is None else value.entries_read
     group = stream.create_group(value.name, value.last_id, read)
     assert group is not None, "no group comes twice"
-    consumers = {name: group.create_consumer(name, seen_ms) for name, seen_ms in value.consumers.items()}
+    log_ms = ctx.unix_time.to_log
+    consumers = {name: group.create_consumer(name, log_ms(seen)) for name, seen in value.consumers.items()}
     for entry in value.pending:
-        group.assign(entry.id, consumers[entry.consumer], entry.delivered_ms, entry.deliveries)
+        group.assign(entry.id, consumers[entry.consumer], log_ms(entry.delivered_ms), entry.deliveries)
     group.save()

@@ -415,7 +415,9 @@ def _with_option(ctx: Context, claim: _Claim, option: bytes, text: bytes) -> _Cl
     number = _parse_number(text, f"Invalid {option.decode('ascii')} option argument for XCLAIM")
     if option == b"RETRYCOUNT":
         return claim._replace(deliveries=None if number < 0 else number)
-    return claim._replace(delivered_ms=ctx.now_ms - number if option == b"IDLE" else number)
+    return claim._replace(
+        delivered_ms=ctx.now_ms - number if option == b"IDLE" else ctx.unix_time.to_log(number)
+    )
 
 
 def _parse_autoclaim_options(args: Args) -> tuple[int, bool]:

@@ -117,23 +117,23 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
     """Return a group with its consumers, and the first `count` pending entries of each; 0: all entries."""
     ctx.spend(group.consumers)
     ctx.budget.spend_more(INFO_GROUP_ELEMENTS)
-    pending = []
+    pending, unix_ms = [], ctx.unix_time.from_log
     for entry in islice(group.pending_entries(), count or None):
         ctx.spend(1)
         ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
         name = group.consumer_of(entry.consumer).name
-        pending.append([format_id(entry.id), name, entry.delivered_ms, entry.deliveries])
+        pending.append([format_id(entry.id), name, unix_ms(entry.delivered_ms), entry.deliveries])
     consumers = []
     for consumer in group.all_consumers():
         own = []
         for entry in islice(group.pending_entries(consumer=consumer), count or None):
             ctx.spend(1)
             ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
-            own.append([format_id(entry.id), entry.delivered_ms, entry.deliveries])
+            own.append([format_id(entry.id), unix_ms(entry.delivered_ms), entry.deliveries])
         consumers.append(
             {
                 b"name": consumer.name,
-                b"seen-time": consumer.seen_ms,
+                b"seen-time": unix_ms(consumer.seen_ms),
                 b"pel-count": consumer.pending,
                 b"pending": own,
             }

@@ -195,7 +195,7 @@ def _new_id(ctx: Context, last_id: bytes, given: bytes) -> bytes:
         given: See `_Options`.
     """
     if not given:
-        new = make_id(ctx.now_ms, 0)
+        new = make_id(ctx.unix_time.from_log(ctx.now_ms), 0)
         if new > last_id:
             return new
     following = next_id(last_id)

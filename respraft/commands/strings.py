@@ -65,7 +65,7 @@ def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
         return OK
     options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
     flags = options.flags
-    expire_at = options.expire_at(ctx.now_ms, "set") if options.unit is not None else NO_EXPIRE_TIME
+    expire_at = options.expire_at(ctx, "set") if options.unit is not None else NO_EXPIRE_TIME
     old = ctx.get_string(key) if b"GET" in flags else None
     if (b"NX" in flags and ctx.exists(key)) or (b"XX" in flags and not ctx.exists(key)):
         return old
@@ -89,14 +89,14 @@ def setnx(ctx: Context, args: Args) -> int:
 @command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=setex_many)
 def setex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some seconds."""
-    _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"EX"], "setex"))
+    _set(ctx, args[1], args[3], expiry_of_option(ctx, args[2], TIME_UNITS[b"EX"], "setex"))
     return OK
 
 
 @command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=psetex_many)
 def psetex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some milliseconds."""
-    _set(ctx, args[1], args[3], expiry_of_option(ctx.now_ms, args[2], TIME_UNITS[b"PX"], "psetex"))
+    _set(ctx, args[1], args[3], expiry_of_option(ctx, args[2], TIME_UNITS[b"PX"], "psetex"))
     return OK
 
 
@@ -136,7 +136,7 @@ def getex(ctx: Context, args: Args) -> bytes | None:
     if value is None:  # Redis does not check the time then.
         return None
     if options.unit is not None:
-        expire_key(ctx, key, options.expire_at(ctx.now_ms, "getex"))
+        expire_key(ctx, key, options.expire_at(ctx, "getex"))
     elif options.flags:
         remove_ttl(ctx, key)
     return value

@@ -126,7 +126,7 @@ def _set_with_expiries(
     if not unit.relative:
         return []
     try:
-        expiries = {amount: expiry_of_option(context.now_ms, amount, unit, "set") for amount in set(amounts)}
+        expiries = {amount: expiry_of_option(context, amount, unit, "set") for amount in set(amounts)}
     except ReplyError:
         return []
     return _set_strings(context, keys, values, list(map(expiries.__getitem__, amounts)))

@@ -78,7 +78,9 @@ class Context:
         self.budget: Final = Budget(keyspace)
         self.compat = NEW_CLUSTER
         self.now_ms = 0
-        """The time for this command, Unix ms."""
+        """The time for this command, in the log's time."""
+        self.unix_time: Final = keyspace.unix_time
+        """Converts each absolute time that a client sends or gets."""
         self.log_time_ms = 0
         self.database = 0
         """Number of the selected database, 0 to 15."""

@@ -502,7 +502,7 @@ def _select(ctx: Context, args: Args) -> Reply:
 
 
 def _time(ctx: Context, _args: Args) -> Reply:
-    seconds, milliseconds = divmod(ctx.now_ms, 1000)
+    seconds, milliseconds = divmod(ctx.unix_time.from_log(ctx.now_ms), 1000)
     return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
 
 

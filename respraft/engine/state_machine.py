@@ -146,6 +146,16 @@ class KeyspaceMachine:
         self._compat = at_level(level)
         self._executor.use_compat(self._compat)
 
+    @property
+    def wall_offset_ms(self) -> int | None:
+        """Return Unix time less the log's time."""
+        return self._keyspace.unix_time.offset_ms
+
+    def set_wall_offset(self, offset_ms: int) -> None:
+        """Use this offset from the next entry on."""
+        self._keyspace.begin()
+        self._keyspace.unix_time.set_offset(offset_ms)
+
     def apply(
         self,
         index: int,

@@ -40,6 +40,7 @@ from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, Journal, Rows, Tal
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.system_tables import SystemTable
+from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.state_batches import Block, Step, let_go
 from respraft.storage.state_interface import END, StateStore
@@ -118,6 +119,7 @@ class Keyspace:
         self.number = int.from_bytes(self.meta(META_NUMBER) or b"", "big")
         """The number of the last large value. It is a part of the state."""
         self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
+        self.unix_time: Final = UnixTime(self.meta(META_WALL_OFFSET))
         self.removals = Removals(self.meta(META_REMOVALS) or b"", self.journal)
         self._by_number = [
             Database(
@@ -387,6 +389,8 @@ class Keyspace:
             meta[META_SWAPS] = b"".join([each.to_bytes(8, "big") for each in self.swap_revisions])
         if removals := self.removals.encode():
             meta[META_REMOVALS] = removals
+        if offset := self.unix_time.encode():
+            meta[META_WALL_OFFSET] = offset
         return meta
 
     def _hand_over(self) -> "Future[None]":

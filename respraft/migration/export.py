@@ -85,7 +85,7 @@ def export(
     ctx.now_ms = ctx.log_time_ms = time_ms
     writer.field(b"redis-ver", b"7.0.0")
     writer.field(b"respraft-ver", version.VERSION.encode())
-    writer.field(b"ctime", b"%d" % (time_ms // 1000))
+    writer.field(b"ctime", b"%d" % (ctx.unix_time.from_log(time_ms) // 1000))
     for code in library_codes(keyspace.libraries):
         writer.library(code)
     exported = Exported()
@@ -112,7 +112,7 @@ def _export_database(
             record = ctx.find(key)
             if record is None:
                 continue  # It has expired.
-            writer.entry(key, record.expire_at, _value(ctx, key, record))
+            writer.entry(key, ctx.unix_time.from_log(record.expire_at), _value(ctx, key, record))
             exported.keys += 1
             if record.type == HASH and ctx.open(Hash, key).first_expiry != NEVER:
                 exported.hashes_with_ttls += 1

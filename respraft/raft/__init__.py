@@ -48,7 +48,7 @@ timeout (`election.py`). A leader that shuts down transfers leadership (`transfe
 until its successor has the whole log, and then tells the successor to start an election.
 
 **Time.** Each entry carries a timestamp of the leader. These timestamps never decrease and never jump, also
-when the leader changes (`clock.py`).
+when the leader changes or wall clocks are set (`clock.py`).
 
 **Log compaction.** The node removes old entries from its log when its state on disk contains them. The log
 keeps the index, term and time of the last removed entry: this is the base of the log (`log.py`). A follower

@@ -1,47 +1,54 @@
 """The log's time: the timestamps that the leader puts on entries.
 
 Everything in the state that depends on time, such as the expire time of a key, uses these stamps and never a
-node's own clock. So all nodes agree. The stamps have these properties:
-
-* They never decrease and never jump, also when the leader changes.
-* They never stop. They advance at 50 to 110 % of the speed of the leader's monotonic clock.
-* They follow the lower median of the voters' wall clocks, so one wrong clock has no effect.
+node's own clock. So all nodes agree. The stamps are steady: they never decrease, never stop and never jump,
+also when the leader changes or wall clocks are set. The log's time plus an *offset* is Unix time. If the wall
+clocks of a majority are set, the offset follows them (`replica/wall_offset.py`).
 
 **At an election**, the new leader continues the time of the old one. Followers hear the log's time with each
 heartbeat and add the time that their own monotonic clock has counted since. A leader may have restarted and
-heard nobody, so voters send what they know with their votes. The new leader must not take the median of the
-wall clocks instead, because the time could jump: if three clocks are 2 s apart, each pair of voters has
-another median, and keys would expire early. The median is only used if no voter has heard a leader since its
-start, as after a restart of the whole cluster. In any case, the time never starts before the last entry's
-stamp.
+heard nobody, so voters send what they know with their votes. The new leader must not take the voters' wall
+clocks instead, because the time could jump, and keys would expire early.
 
-**While a node leads**, the log's time moves towards the median of the wall clocks. A clock that was heard
-earlier is carried forward with the monotonic clock. If the log's time is behind the median, it runs faster,
-otherwise slower. The correction is proportional to the distance, within the limits above. The time is
-computed on demand, for an entry or a heartbeat.
+**After a restart of the whole cluster**, no voter has heard a leader. Then the time begins at the latest time
+that the wall clocks of a majority have reached, and never before the last entry's stamp. If the first voters
+disagree, the candidate waits a little for the others.
+
+**While a node leads**, the time runs with its monotonic clock, and a little faster or slower if a majority of
+the wall clocks is ahead or behind. A minority has no effect. A clock that was heard earlier is carried
+forward with the monotonic clock. The time is computed on demand, for an entry or a heartbeat.
 
 This module reads no clock. The driver passes the time to `observe()` at the start of each turn.
 """
 
-from collections.abc import Container
+from collections import deque
+from collections.abc import Callable, Collection
 from typing import Final
 
 from respraft.raft.message import NO_TIME, HeardTime, NodeId, Term
 
-SPEED_MIN: Final = 0.5
-SPEED_MAX: Final = 1.1
-
-CORRECTION_MS: Final = 2_000_000.0
-"""Correction of large errors: the speed changes by the error divided by this value. So an error of 2 s
-changes it by 0.1 %. The correction is slow on purpose. At the full speed of 110 %, a TTL of 200 ms would end
-18 ms early as long as the error lasts.
-"""
+TOLERANCE_MS: Final = 1000
+"""Clocks that differ by no more than this agree."""
 
 SMALL_CORRECTION_MS: Final = 20_000.0
 SMALL_CORRECTION_MAX: Final = 0.0005
-"""Small errors are corrected a hundred times as fast, up to 0.05 %, which is how fast NTP adjusts a clock.
-Elections while nodes start may leave an error of 30 ms. Without this, keys would expire that late for half an
-hour."""
+"""The speed changes by the error divided by the first value, and at most by 0.05 %, which is how fast NTP
+adjusts a clock. So an error of 30 ms is gone after two minutes."""
+
+CORRECTION_MS: Final = 2_000_000.0
+SPEED_MIN: Final = 0.5
+SPEED_MAX: Final = 1.1
+"""Where no offset corrects large errors, the speed changes by the error divided by `CORRECTION_MS`, within
+these limits. An error of 2 s changes it by 0.1 %."""
+
+ECHO_MS_MAX: Final = 500.0
+"""An echo of an older heartbeat says nothing about its sender's wall clock: it may have waited."""
+ROUND_NOTED_MS: Final = 100.0
+"""The time of at most one round of heartbeats is noted in this time."""
+READING_LASTS_MS: Final = 10_000.0
+"""The wall clock of a voter counts for so long after it was heard."""
+PATIENCE_MS: Final = 2000.0
+"""How long a candidate waits for more voters if the clocks of the first ones disagree."""
 
 
 class LogClock:
@@ -51,6 +58,12 @@ class LogClock:
         self.monotonic_ms = 0.0
         self.wall_ms = 0
         self.leading = False
+        self.offset_ms = 0
+        """Unix time less the log's time. On a leader, it is the newest offset in the log."""
+        self.offset_in_log: Callable[[], int] = int
+        """Returns the newest offset in this node's log and state."""
+        self.is_steady = False
+        """The offset follows the wall clocks, so the speed corrects only small errors."""
         self._time_ms = 0.0  # While leading: the log's time at `_time_at`.
         self._time_at = 0.0  # On the monotonic clock.
         self._term: Term = 0  # The node's term.
@@ -58,9 +71,11 @@ class LogClock:
         self._followed_at: float | None = None  # When it was heard, on the monotonic clock. None: never.
         self._followed_term: Term = 0  # Term of the leader that sent it.
         self._input_waited = False  # Until the next tick, messages may be old: the process was paused.
-        # The voters' wall clocks. Each value is the wall clock less this node's monotonic clock when it was
-        # heard.
-        self._offsets: dict[NodeId, float] = {}
+        # The other voters' wall clocks: each one less this node's monotonic clock, and when it was heard.
+        self._readings: dict[NodeId, tuple[float, float]] = {}
+        self._voters = 0  # How many there are, heard or not.
+        self._rounds: deque[tuple[int, float]] = deque()  # Some recent rounds, and when they were sent.
+        self._waits_since: float | None = None  # When this node first waited for more voters.
 
     def observe(self, monotonic_ms: float, wall_ms: int) -> None:
         """Note the present time: monotonic, and wall clock in Unix time. Call this at the start of a turn."""
@@ -74,12 +89,21 @@ class LogClock:
 
     @property
     def skew_ms(self) -> int:
-        """Largest distance of a voter's wall clock from the median. 0 unless this node leads."""
+        """Largest distance of a voter's wall clock from the cluster's Unix time. 0 unless this node leads."""
         if not self.leading:
             return 0
-        offsets = self._sorted_offsets()
-        median = offsets[(len(offsets) - 1) // 2]
-        return int(max(median - offsets[0], offsets[-1] - median))
+        walls, now_ms = self._walls_ms(), self._led_now_ms() + self.offset_ms
+        return round(max(now_ms - walls[0], walls[-1] - now_ms))
+
+    @property
+    def error_ms(self) -> int:
+        """While leading: how far the wall clocks of a majority are ahead of the cluster's Unix time."""
+        return round(self._error_ms(self._led_now_ms()))
+
+    @property
+    def knows_time(self) -> bool:
+        """Whether this process has led, or has heard a leader."""
+        return self.leading or self._followed_at is not None
 
     # Following
 
@@ -132,8 +156,20 @@ class LogClock:
     # Electing and leading
 
     def hear(self, voter: NodeId, wall_ms: int) -> None:
-        """Note the wall clock of another voter, from its vote or its answer to a heartbeat."""
-        self._offsets[voter] = wall_ms - self.monotonic_ms
+        """Note the wall clock of another voter."""
+        self._readings[voter] = wall_ms - self.monotonic_ms, self.monotonic_ms
+
+    def round_sent(self, number: int) -> None:
+        """Note that a round of heartbeats is being sent."""
+        if not self._rounds or self.monotonic_ms - self._rounds[-1][1] >= ROUND_NOTED_MS:
+            self._forget_old_rounds()
+            self._rounds.append((number, self.monotonic_ms))
+
+    def hear_echo(self, voter: NodeId, wall_ms: int, number: int) -> None:
+        """Note the wall clock of another voter from its echo of a round, unless the round is old."""
+        self._forget_old_rounds()
+        if self._rounds and number >= self._rounds[0][0]:
+            self.hear(voter, wall_ms)
 
     def learn(self, known: HeardTime) -> None:
         """Take over what a voter knows of the log's time if it knows more than this node.
@@ -151,14 +187,26 @@ class LogClock:
 
     def forget_voters(self) -> None:
         """Forget all wall clocks, because an election begins. Only the clocks of its voters count."""
-        self._offsets.clear()
+        self._readings.clear()
 
-    def keep_voters(self, voters: Container[NodeId]) -> None:
-        """Forget the wall clocks of nodes that have lost their vote."""
-        self._offsets = {voter: offset for voter, offset in self._offsets.items() if voter in voters}
+    def keep_voters(self, voters: Collection[NodeId]) -> None:
+        """Note who the voters are, and forget the wall clocks of other nodes."""
+        self._voters = len(voters)
+        self._readings = {voter: reading for voter, reading in self._readings.items() if voter in voters}
+
+    def needs_more_voters(self) -> bool:
+        """Tell whether a candidate with enough votes should wait, because it cannot tell the time yet."""
+        walls = self._walls_ms()
+        earliest_ms, latest_ms = self._of_majority(walls)
+        if self.knows_time or len(walls) >= self._voters or latest_ms - earliest_ms <= TOLERANCE_MS:
+            return False
+        if self._waits_since is None:
+            self._waits_since = self.monotonic_ms
+        return self.monotonic_ms - self._waits_since < PATIENCE_MS
 
     def lead(self, last_time_ms: int) -> None:
         """Start to lead. `last_time_ms` is the stamp of the last entry in the log."""
+        self.offset_ms = self.offset_in_log()
         self._time_ms = max(float(last_time_ms), self._followed_now_ms())
         self._time_at = self.monotonic_ms
         self._followed_term = self._term
@@ -174,27 +222,45 @@ class LogClock:
         """While leading: advance the log's time to the present and return it."""
         elapsed_ms = self.monotonic_ms - self._time_at
         if elapsed_ms > 0:
-            error_ms = self._median_ms() - (self._time_ms + elapsed_ms)
-            speed = 1.0 + _correction(error_ms)
-            self._time_ms += elapsed_ms * min(max(speed, SPEED_MIN), SPEED_MAX)
+            self._time_ms += elapsed_ms * self._speed(self._error_ms(self._time_ms + elapsed_ms))
             self._time_at = self.monotonic_ms
         return self._time_ms
 
     def _followed_now_ms(self) -> float:
         if self._followed_at is None:
-            return self._median_ms()
+            return self._of_majority(self._walls_ms())[0] - self.offset_ms
         return self._followed_ms + (self.monotonic_ms - self._followed_at)
 
-    def _median_ms(self) -> float:
-        offsets = self._sorted_offsets()
-        return self.monotonic_ms + offsets[(len(offsets) - 1) // 2]
+    def _speed(self, error_ms: float) -> float:
+        small = min(max(error_ms / SMALL_CORRECTION_MS, -SMALL_CORRECTION_MAX), SMALL_CORRECTION_MAX)
+        large = error_ms / CORRECTION_MS
+        if self.is_steady or abs(small) > abs(large):
+            return 1.0 + small
+        return min(max(1.0 + large, SPEED_MIN), SPEED_MAX)
 
-    def _sorted_offsets(self) -> list[float]:
-        return sorted([self.wall_ms - self.monotonic_ms, *self._offsets.values()])
+    def _error_ms(self, time_ms: float) -> float:
+        """Return the least change of a log time after which no majority is ahead of it or behind it."""
+        walls = self._walls_ms()
+        if 2 * len(walls) <= self._voters:
+            return 0.0
+        earliest_ms, latest_ms = self._of_majority(walls)
+        unix_ms = time_ms + self.offset_ms
+        return min(max(unix_ms, earliest_ms), latest_ms) - unix_ms
 
+    def _of_majority(self, walls: list[float]) -> tuple[float, float]:
+        """Return the latest time that a majority has reached, and the earliest one that it has not passed.
 
-def _correction(error_ms: float) -> float:
-    """Return how much faster the log's time must run to correct an error, as a fraction. Negative: slower."""
-    small = min(max(error_ms / SMALL_CORRECTION_MS, -SMALL_CORRECTION_MAX), SMALL_CORRECTION_MAX)
-    large = error_ms / CORRECTION_MS
-    return small if abs(small) > abs(large) else large
+        If all of an odd number of voters were heard, both are the median.
+        """
+        majority = min(max(self._voters, len(walls)) // 2 + 1, len(walls))
+        return walls[-majority], walls[majority - 1]
+
+    def _walls_ms(self) -> list[float]:
+        """Return what the wall clocks of this node and of the voters that it has heard show now, sorted."""
+        now_ms = self.monotonic_ms
+        walls = [now_ms + ahead for ahead, at in self._readings.values() if now_ms - at <= READING_LASTS_MS]
+        return sorted([float(self.wall_ms), *walls])
+
+    def _forget_old_rounds(self) -> None:
+        while self._rounds and self.monotonic_ms - self._rounds[0][1] > ECHO_MS_MAX:
+            self._rounds.popleft()

@@ -146,8 +146,8 @@ def on_vote_response(state: RaftState, response: VoteResponse) -> None:
     """Count the answer if the election is still in progress."""
     if state.role is not Role.CANDIDATE:
         return
+    state.clock.hear(response.sender, response.wall_ms)
     if response.granted:
-        state.clock.hear(response.sender, response.wall_ms)
         state.clock.learn(response.log_time)
     _count(state, response.sender, granted=response.granted)
 
@@ -165,6 +165,7 @@ def _start_election(state: RaftState, *, transfer: bool) -> None:
     state.votes_received.clear()
     state.reset_election_timer()
     state.clock.forget_voters()
+    state.clock.keep_voters(state.quorum.voters)
     state.campaigns_for_transfer = transfer
     _ask_voters(state)
 
@@ -193,7 +194,7 @@ def _count(state: RaftState, voter: NodeId, *, granted: bool) -> None:
     if quorum.has_quorum(supporters):
         if state.role is Role.PRE_CANDIDATE:
             _start_election(state, transfer=False)
-        else:
+        elif not state.clock.needs_more_voters():  # Otherwise a later answer or election decides.
             leader.become_leader(state)
     elif not quorum.has_quorum(possible):
         # Too many voters refused: another node has a better log, or a leader is alive.

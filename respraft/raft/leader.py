@@ -123,7 +123,7 @@ def on_heartbeat_response(state: RaftState, response: HeartbeatResponse) -> None
     peer.heard(state.ticks)
     peer.answered_heartbeat(state.ticks, state.heartbeat_ticks)
     if response.sender in state.quorum.voters:
-        state.clock.hear(response.sender, response.wall_ms)
+        state.clock.hear_echo(response.sender, response.wall_ms, response.round)
     peer.echoes.answered(response.round, state.clock.monotonic_ms)
     if response.round > peer.acked_round:
         peer.acked_round = response.round
@@ -259,6 +259,7 @@ def _send_round(state: RaftState, read_index: Index | None) -> None:
     commit_index = state.log.commit_index
     time_ms, promise_ms = state.clock.now_ms(), state.lease.promise_ms
     state.lease.round_sent(round_number, now_ms)
+    state.clock.round_sent(round_number)
     for peer_id in asked:
         peer = state.peers[peer_id]
         peer.echoes.sent(round_number, now_ms)

@@ -20,9 +20,11 @@ from respraft.replica.fingerprints import Fingerprints, encode_fingerprint
 from respraft.replica.payload import (
     COMPARE_PAYLOAD,
     KIND_LEVEL,
+    KIND_OFFSET,
     KIND_OPEN,
     KIND_VERDICT,
     has_commands,
+    newest_offset,
     parse_commands,
     parse_header,
 )
@@ -98,6 +100,8 @@ class Applier:
         self.note_long_reads: Callable[[CommandGroup, Sequence[Reply], float], None] | None = None
         """Gets each group of an entry that has left reads, with its replies (`LongReads.note`)."""
         self.fingerprints: Final = Fingerprints(VERSION)
+        self.clock_step = 0, 0
+        """How far the last change of the offset has moved the cluster's Unix time, and its log time."""
         self.load()
         self._node_id = node_id
         self._proposer = proposer
@@ -217,6 +221,10 @@ class Applier:
             return self._apply_batch(entry, first, second, now_ms, samples)
         if kind == KIND_VERDICT and first == self._long_index:
             self._long_index = 0
+        if kind == KIND_OFFSET:
+            offset_ms = newest_offset([entry], 0)
+            self.clock_step = offset_ms - (self.machine.wall_offset_ms or 0), entry.time_ms
+            self.machine.set_wall_offset(offset_ms)
         if kind == KIND_LEVEL:
             check_level(first, self._level_max)
             if at_level(first).fingerprints and not at_level(self.level).fingerprints:

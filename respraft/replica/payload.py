@@ -6,6 +6,7 @@
     LEVEL   kind u8 = 4 | feature level u64 | 0 u64
     LONG    kind u8 = 5 | as BATCH, with one command (`gate.py`)
     VERDICT kind u8 = 6 | index of the long entry u64 | verdict u64
+    OFFSET  kind u8 = 7 | Unix time less the log's time in ms, i64 | 0 u64 (`wall_offset.py`)
 
 Forms of a body:
 
@@ -23,12 +24,13 @@ Limits on disk and network use the compressed size. Limits on the time and memor
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 import lz4.block
 import msgspec
 
+from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.replica.columns import Columns, columns_of
 from respraft.replica.state_machine import Command
 
@@ -38,6 +40,7 @@ KIND_TIME: Final = 3
 KIND_LEVEL: Final = 4
 KIND_LONG: Final = 5
 KIND_VERDICT: Final = 6
+KIND_OFFSET: Final = 7
 
 FORM_ROWS: Final = 0
 FORM_COLUMNS: Final = 1
@@ -56,6 +59,7 @@ PACK_HASTE: Final = 4
 """LZ4's "acceleration". With 4, random data takes a third of the time, and other data is hardly larger."""
 
 _HEADER: Final = struct.Struct("<BQQ")
+_OFFSET: Final = struct.Struct("<BqQ")
 _BATCH_HEADER: Final = struct.Struct("<BQQB")
 _PACKED_HEADER: Final = struct.Struct("<BQQBL")
 FORM_AT: Final = _HEADER.size
@@ -126,6 +130,19 @@ def verdict_payload(index: int, verdict: int) -> bytes:
     return _HEADER.pack(KIND_VERDICT, index, verdict)
 
 
+def offset_payload(offset_ms: int) -> bytes:
+    """Return the payload that sets the offset between the log's time and Unix time."""
+    return _OFFSET.pack(KIND_OFFSET, offset_ms, 0)
+
+
+def newest_offset(entries: Iterable[Entry], before_ms: int) -> int:
+    """Return the offset after these entries, if it was `before_ms` in front of them."""
+    for entry in entries:
+        if entry.kind == KIND_NORMAL and entry.payload and entry.payload[0] == KIND_OFFSET:
+            before_ms = _OFFSET.unpack(entry.payload)[1]
+    return before_ms
+
+
 def has_commands(kind: int) -> bool:
     """Tell whether a payload of this kind is a batch: it has a session, a sequence and a body."""
     return kind in (KIND_BATCH, KIND_LONG)
@@ -153,7 +170,7 @@ def parse_header(payload: bytes) -> tuple[int, int, int]:
         UnknownPayload: This version does not know the kind.
     """
     kind, first, second = read_header(payload)
-    if not KIND_BATCH <= kind <= KIND_VERDICT:
+    if not KIND_BATCH <= kind <= KIND_OFFSET:
         raise UnknownPayload(f"payload kind {kind} is not known to this version of respraft")
     return kind, first, second
 

@@ -78,6 +78,7 @@ from respraft.replica.status import (
     ReplicaStatus,
     Samples,
 )
+from respraft.replica.wall_offset import WallOffset
 
 LOADING_ENTRIES: Final = 5_000
 """After a start, clients get the error LOADING while more committed entries than this are not applied."""
@@ -132,6 +133,7 @@ class Replica:
         )
         self.fingerprints = self._applier.fingerprints
         self._level_raiser = LevelRaiser(core, identity.level)
+        self.wall_offset = WallOffset(core, self._applier)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.
         self._lives_in_log = lives_in(core.log.iterate(self._applier.index + 1))
@@ -197,6 +199,7 @@ class Replica:
         core.tick()
         self.leading.refresh()  # The tick may have ended this node's leadership.
         self.leading.append_time(self._now_ms)
+        self.wall_offset.tick()
         self._level_raiser.tick(self._applier.level, self.membership.linked)
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)

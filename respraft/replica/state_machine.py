@@ -187,6 +187,15 @@ class Machine(Protocol):
         """
         ...
 
+    @property
+    def wall_offset_ms(self) -> int | None:
+        """Return Unix time less the log's time (`wall_offset.py`). None: this state machine has no offset."""
+        return None
+
+    def set_wall_offset(self, offset_ms: int) -> None:
+        """Use this offset from the next entry on. It is a part of the run."""
+        raise TypeError("the log has an offset to the wall clocks, but this state machine has none")
+
     def apply(
         self,
         index: int,
@@ -294,7 +303,7 @@ class Machine(Protocol):
         ...
 
     def next_expiry(self) -> int | None:
-        """Return the earliest expire time (Unix ms), or an earlier time; None: there is none."""
+        """Return the earliest expire time (log time), or an earlier time; None: there is none."""
         ...
 
     def flush(self) -> None:

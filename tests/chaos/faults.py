@@ -218,9 +218,10 @@ def restart_all(world: World) -> None:
 
 
 def clock_jump(world: World) -> None:
-    """The wall clock of one or two nodes jumps by up to an hour, and back."""
-    for number in world.rng.sample(sorted(world.clocks), world.rng.choice((1, 1, 2))):
-        set_clock(world.clocks[number], world.rng.choice((-3600, -10, 10, 60, 3600)))
+    """The wall clock of one node, of two or of all jumps by up to an hour, and back."""
+    seconds = world.rng.choice((-3600, -10, 10, 60, 3600))
+    for number in world.rng.sample(sorted(world.clocks), world.rng.choice((1, 2, len(world.clocks)))):
+        set_clock(world.clocks[number], seconds)
     world.pause(2, 8)
     for file in world.clocks.values():
         set_clock(file, world.rng.choice((0, 2, 4)))

@@ -25,7 +25,7 @@ START_S: Final = 10.0
 SAME_S: Final = 20.0
 FADED_S: Final = 5.0
 """After this time, every key with a TTL has expired, so that states can be read one after another. The
-longest TTL is 2 s, and the log's time may run at half speed after a clock has jumped."""
+longest TTL is 2 s, and below feature level 3 the log's time may run at half speed after a jump."""
 COUNT_S: Final = 3.0
 """How often the evictions of the nodes are counted."""
 RSS_BYTES_MAX: Final = 400 << 20

@@ -7,8 +7,10 @@ from typing import Final
 
 import pytest
 
-from tests.integration.clocks import clock_ahead
+from respraft.rdb.file_reader import Entry, RdbReader
+from tests.integration.clocks import clock_ahead, clock_from, set_clock
 from tests.integration.cluster import Cluster, ClusterFactory
+from tests.integration.commands import address, done, respraft
 from tests.integration.eventually import eventually
 
 TTL_MS: Final = 200
@@ -86,12 +88,48 @@ def test_clocks_two_seconds_apart_change_nothing(
     cluster = make_cluster(environments=environments).start()
 
     def spread_s() -> float:
-        ahead_s = [_time_s(cluster, node_id) - time.time() for node_id in cluster.nodes]
+        ahead_s = [_own_clock_s(cluster, node_id) - time.time() for node_id in cluster.nodes]
         return max(ahead_s) - min(ahead_s)
 
     eventually(lambda: spread_s() > 1, what="libfaketime has an effect")
     for writer in cluster.nodes:
         _live_and_go_soon(cluster, writer, f"skewed:{writer}")
+
+
+@pytest.mark.requires_tool("faketime")
+def test_absolute_times_follow_clocks_that_are_set_and_a_lock_stays(make_cluster, tmp_path) -> None:
+    clock = tmp_path / "clock"
+    set_clock(clock, 0)
+    cluster = (
+        make_cluster(environments=dict.fromkeys((1, 2, 3), clock_from(clock))).start().wait_for_features()
+    )
+
+    def assert_follows(ahead_s):
+        def all_follow():
+            return all(abs(_time_s(cluster, each) - time.time() - ahead_s) < 2 for each in cluster.nodes)
+
+        eventually(all_follow, what=f"TIME is {ahead_s} s ahead")
+        with cluster.client(1) as client:
+            client.set("session", "value", exat=int(time.time()) + ahead_s + 600)
+            assert 500 < client.ttl("session") <= 602
+            ttl = client.ttl("lock")
+            assert 1000 - (time.monotonic() - locked_s) - 2 <= ttl <= 1000
+
+    locked_s = time.monotonic()
+    with cluster.client(1) as client:
+        client.set("lock", "value", ex=1000)
+    set_clock(clock, 3600)
+    assert_follows(3600)
+    assert "were set forward by 3600 s" in " ".join(respraft("status", address(cluster, 1)).stdout.split())
+    done("export", address(cluster, 1), tmp_path / "dump.rdb")
+    with (tmp_path / "dump.rdb").open("rb") as file:
+        exported = {each.key: each.expire_at for each in RdbReader(file).items() if isinstance(each, Entry)}
+    with cluster.client(1) as client:
+        assert exported == {key: client.pexpiretime(key) for key in (b"lock", b"session")}
+    cluster.kill(*cluster.nodes)
+    set_clock(clock, 0)
+    cluster.start()
+    assert_follows(0)
 
 
 @pytest.mark.requires_tool("faketime")
@@ -170,6 +208,11 @@ def _watch(
 
 def _now_ms() -> float:
     return time.monotonic() * 1000
+
+
+def _own_clock_s(cluster, node_id):
+    with cluster.client(node_id) as client:
+        return client.info("raft")["raft_clock_ms"] / 1000
 
 
 def _time_s(cluster: Cluster, node_id: int) -> float:

@@ -313,6 +313,12 @@ class Chaos:
         return everybody if configuration.settled and len(voters) >= 3 else []
 
     def _jump(self) -> None:
+        if self._world.rng.random() < 0.3:
+            by_ms = self._world.rng.choice((-3_600_000, -2000, 2000, 3_600_000))
+            for each in self._nodes.values():
+                each.clock.wall_offset_ms += by_ms
+            self._world.say(f"all wall clocks are set by {by_ms} ms")
+            return
         node = self._world.rng.choice(list(self._nodes.values()))
         most_ms = max(100, self._world.faults.wall_spread_ms)
         node.clock.wall_offset_ms += self._world.rng.randint(-most_ms, most_ms)

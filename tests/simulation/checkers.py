@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from respraft.keyspace.record import DATABASES, ELEMENTS, ORDERS, RECORDS, VALUES, decode_record, prefix_of
+from respraft.raft.clock import ECHO_MS_MAX, SMALL_CORRECTION_MAX, TOLERANCE_MS
 from respraft.raft.configuration import ChangeId, Configuration
 from respraft.raft.message import (
     KIND_CONFIGURATION,
@@ -446,6 +447,8 @@ class LogTime:
         self._asked_us: dict[Term, int] = {}
         self._vote_ms: dict[Term, float] = {}
         self._speed_max = self.SPEED_MAX * (1 + drift)
+        self._drift = drift + SMALL_CORRECTION_MAX * (1 + drift)
+        self._steady: tuple[Entry, int] | None = None  # The last entry that a steady clock has stamped.
         self._born_us: dict[tuple[Index, Term], int] = {}
         self._fresh_terms: set[Term] = set()
         self._known_term: dict[Term, Term] = {}
@@ -469,9 +472,24 @@ class LogTime:
         if not known_term:
             self._fresh_terms.add(term)
 
-    def appended(self, entry: Entry, observed_us: int) -> None:
+    def appended(self, entry: Entry, observed_us: int, *, is_steady: bool = False) -> None:
         """A leader appends an entry. It read its clock at `observed_us`."""
         self._born_us[entry.index, entry.term] = observed_us
+        if is_steady and self._steady is not None and self._steady[0].term == entry.term:
+            step_ms, real_ms = entry.time_ms - self._steady[0].time_ms, (observed_us - self._steady[1]) / 1000
+            is_real = abs(step_ms - real_ms) <= real_ms * self._drift + self.SLACK_MS
+            assert is_real, f"time advances by {step_ms} ms in {real_ms:.0f} ms, at entry {entry.index}"
+        self._steady = (entry, observed_us) if is_steady else None
+
+    def follows(self, voters: Sequence[SimulatedNode]) -> None:
+        """By now, the cluster's Unix time must be near the wall clocks of a majority."""
+        walls, majority = sorted(node.clock.wall_ms() for node in voters), len(voters) // 2 + 1
+        near_ms = TOLERANCE_MS + ECHO_MS_MAX
+        for node in voters:
+            unix_ms = node.replica.wall_offset.unix_ms() if node.core.role is Role.LEADER else None
+            assert (
+                unix_ms is None or walls[-majority] - near_ms <= unix_ms <= walls[majority - 1] + near_ms
+            ), f"the time of the cluster is {unix_ms}, and the wall clocks show {walls}"
 
     def committed(self, before: Entry | None, entry: Entry) -> None:
         """`entry` follows `before` in the committed log."""

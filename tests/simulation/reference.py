@@ -72,7 +72,7 @@ class Reference:
         """A node has applied an entry. Its writes must have the same replies on all nodes."""
         if index > self.index:
             self._switch.enter(sizes.USUAL)
-            self._apply(index, time_ms, batch, node.machine.level)
+            self._apply(index, time_ms, batch, node.machine.level, node.machine.wall_offset_ms)
             self._switch.leave()
         known = self._entries[index].batch
         assert (known is None) == (batch is None), f"entry {index}: only some nodes run its commands"
@@ -126,16 +126,19 @@ class Reference:
             key = min(key for key in own | right if own.get(key) != right.get(key))
             raise AssertionError(_differs(node, f"row {key!r}", index, own.get(key), right.get(key)))
 
-    def _apply(self, index: Index, time_ms: int, batch: Batch | None, level: int) -> None:
+    def _apply(self, index: Index, time_ms: int, batch: Batch | None, level: int, offset_ms: int) -> None:
         assert index == self.index + 1, f"no node has applied the entry before {index}"
         machine, rows = self._machine, self._entries[-1].rows
         machine.use_level(level)
+        has_stepped = offset_ms != machine.wall_offset_ms
+        if has_stepped:
+            machine.set_wall_offset(offset_ms)
         if batch is not None:
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
         expired = machine.expire(index, time_ms)
         effects = list(machine.commit({}))
         assert all(each.revision >> PLACE_BITS == index for each in effects), f"entry {index}: {effects}"
-        if batch is not None or expired or not rows:
+        if batch is not None or expired or has_stepped or not rows:
             machine.flush()
             rows = self._store.rows().copy()
         probed = self._probes and self._rng.random() < PROBED

@@ -33,6 +33,7 @@ from respraft.engine import long_reads
 from respraft.engine.effect_types import KeyEffect
 from respraft.node.replies import give
 from respraft.node.snapshots import RETRY_S, UNSURE_S
+from respraft.raft.clock import PATIENCE_MS
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import (
     KIND_CONFIGURATION,
@@ -269,7 +270,7 @@ class Simulation:
         answer_ms = settle_ms + self.faults.park_ms + self.faults.request_timeout_ms
         self._pass_ms(slowest_us / 1000 + self.faults.raft.election_timeout_ms)
         self._wait(most_down_ms, lambda: self.liveness.up(list(self.nodes.values())))
-        self._wait(settle_ms, lambda: self.liveness.leader(self._members()))
+        self._wait(settle_ms + 2 * int(PATIENCE_MS), lambda: self.liveness.leader(self._members()))
         for client in (*self.clients, *self.workers):
             client.stop()
         self._wait(answer_ms, lambda: self.liveness.answered(self._waiting()))
@@ -282,6 +283,7 @@ class Simulation:
         self._wait(answer_ms + catch_up_ms, lambda: self._served(last))
         if self.workers:
             self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
+        self._wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters()))
         self._wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self._members()))
         members = self._members()
         for node in members:
@@ -373,6 +375,9 @@ class Simulation:
             if self.nodes[member.id].incarnation == member.incarnation
         ]
 
+    def _voters(self) -> list[SimulatedNode]:
+        return [node for node in self._members() if node.id in node.core.quorum.voters]
+
     def _waiting(self) -> list[object]:
         groups = [client.group for client in self.clients if client.group is not None]
         return [*groups, *self.operator.waiting]
@@ -446,7 +451,7 @@ class Simulation:
     def send(self, node: SimulatedNode, to: NodeId, message: ReplicaMessage) -> None:
         """Check a message and send it."""
         disk = (node.id, node.incarnation)
-        if isinstance(message, VoteRequest | VoteResponse):
+        if isinstance(message, VoteRequest) or (isinstance(message, VoteResponse) and message.granted):
             # A voter that crashed and repeats its vote no longer knows the log's time.
             self._time_known[node.id, message.term] = node.core.clock.heard().term
         if isinstance(message, checkers.LEADERS_MESSAGES):
@@ -568,10 +573,10 @@ class Simulation:
         """A leader has created an entry. It creates the first one of its term when it is elected."""
         core = node.core
         if core.log.term(entry.index - 1) != entry.term:
-            voters = [node.id, *core.clock._offsets]  # All nodes whose votes arrived.
+            voters = [node.id, *core.clock._readings]  # All nodes whose answers arrived.
             known = [self._time_known.get((voter, entry.term), 0) for voter in voters]
             self.log_time.leads(entry.term, max(known), self.schedule.now_us)
-        self.log_time.appended(entry, node.observed_us)
+        self.log_time.appended(entry, node.observed_us, is_steady=core.clock.is_steady)
         self.configurations.appended(entry)
         self.long_commands.appended(node, entry)
         if entry.kind == KIND_CONFIGURATION:

@@ -13,6 +13,7 @@ from typing import Final
 
 from respraft.config.values import MIB
 from respraft.engine.long_commands import WRITE
+from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
 from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, NodeView
@@ -23,8 +24,11 @@ BEHIND_ENTRIES: Final = 1000
 SLOW_FSYNC_MS: Final = 50
 """A disk that needs longer than this for most writes of the log is slow."""
 
-CLOCK_DIFFERENCE_MS: Final = 1000
+CLOCK_DIFFERENCE_MS: Final = TOLERANCE_MS
 """Clocks that differ by more than this are wrong."""
+
+OWN_CLOCK_DIFFERENCE_MS: Final = 10_000
+"""A larger difference between all nodes and the program that asks is worth a note."""
 
 LITTLE_ROOM_BYTES: Final = 1024 * MIB
 
@@ -367,7 +371,7 @@ def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
 def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
     """Name clocks that differ from most others. A slow reply makes the comparison inexact."""
     answering = sorted((node for node in nodes if node.state == UP), key=lambda node: node.clock_ms)
-    remedy = "Keys expire too early or too late if most clocks are wrong. Start a time service (NTP) on"
+    remedy = "Absolute times are wrong if most clocks are. Start a time service (NTP) on"
     if len(answering) == 2:
         first, second = answering
         if second.clock_ms - first.clock_ms > CLOCK_DIFFERENCE_MS + first.reply_ms + second.reply_ms:
@@ -385,6 +389,24 @@ def _wrong_clocks(nodes: Sequence[NodeView]) -> Iterator[str]:
             )
 
 
+def _all_clocks(cluster: Cluster) -> Iterator[str]:
+    """Say that the clocks of the cluster were set, or differ from that of this program."""
+    up = [node for node in cluster.nodes if node.state == UP]
+    if step_ms := max((node.clock_step_ms for node in up), key=abs, default=0):
+        yield (
+            f"The clocks of most nodes were set {'forward' if step_ms > 0 else 'back'} by "
+            f"{abs(step_ms) / 1000:.0f} s within the last ten minutes. Absolute times and TIME have followed "
+            "them. Keys have kept their TTLs."
+        )
+    nearest = min(up, key=lambda node: abs(node.clock_ms), default=None)
+    if nearest is not None and abs(nearest.clock_ms) > OWN_CLOCK_DIFFERENCE_MS + nearest.reply_ms:
+        yield (
+            f"The clocks of the nodes are {abs(nearest.clock_ms) / 1000:.0f} s "
+            f"{'ahead of' if nearest.clock_ms > 0 else 'behind'} the clock of this host. Absolute times, as "
+            "in EXPIREAT, count by the clocks of the nodes. Check the time service (NTP) on both sides."
+        )
+
+
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.DOWN, _no_quorum),
     (Weight.NO_WRITES, _full_disks),
@@ -400,5 +422,6 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.NOTE, _long_reads),
     (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
     (Weight.NOTE, _upgrade),
+    (Weight.NOTE, _all_clocks),
 )
 """What each function says is shown in this order."""

@@ -125,8 +125,8 @@ LAST_INDEX: Final = Gauge(
 )
 LOG_CLOCK_SKEW_SECONDS: Final = Gauge(
     "respraft_log_clock_skew_seconds",
-    "Largest difference between the clock of a voter and the median of all. Shown by the leader. Synchronise "
-    "the clocks if it is high.",
+    "Largest difference between the wall clock of a voter and the time of the cluster. Shown by the leader. "
+    "Synchronise the clocks if it is high.",
     registry=REGISTRY,
 )
 

@@ -56,6 +56,7 @@ class NodeView:
     """Usual duration of the recent writes to the log."""
     clock_ms: int = 0
     """Difference to the clock of the program that asks."""
+    clock_step_ms: int = 0
     disk_free_bytes: int = 1 << 60
     disk_full: bool = False
     """Whether the cluster refuses new data because this disk is nearly full."""

@@ -79,8 +79,12 @@ class Stats:
         return time.monotonic() - self._started_s
 
     def wall_ms(self) -> int:
-        """Return the Unix time of this node's clock, or the log's time if that is later."""
-        return max(self._node.replica.log_time_ms, time.time_ns() // 1_000_000)
+        """Return the cluster's Unix time, or that of this node's clock if the node does not know it."""
+        replica = self._node.replica
+        unix_ms, own_ms = replica.wall_offset.unix_ms(), time.time_ns() // 1_000_000
+        if unix_ms is not None:
+            return unix_ms
+        return own_ms if replica.compat.wall_offset else max(replica.log_time_ms, own_ms)
 
     def raft_status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""

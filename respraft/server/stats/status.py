@@ -114,6 +114,8 @@ class NodeStatus:
     """Whether the cluster refuses commands that add data, because this node has little room."""
     clock_ms: int
     """Unix time by the clock of this node."""
+    clock_step_ms: int
+    """How far the cluster's time has followed a step of the clocks in the last ten minutes; 0: none."""
     data_differs: bool
     """The nodes have different data, and no majority has the same (`server/cluster/consistency_check.py`,
     `server/cluster/fingerprint_check.py`)."""
@@ -230,6 +232,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         disk_free_bytes=free_bytes_of(node.config.node.data_dir),
         disk_full=node.machine.is_disk_full(node.node_id),
         clock_ms=time.time_ns() // 1_000_000,
+        clock_step_ms=node.replica.wall_offset.recent_step_ms(),
         data_differs=data_differs,
         unloadable_items=unloadable_items,
         snapshot_index=state.durable.index,
@@ -257,6 +260,7 @@ def view_of(status: NodeStatus) -> NodeView:
         applied_index=status.applied_index,
         fsync_ms=status.fsync_recent_us / 1000,
         clock_ms=status.clock_ms,
+        clock_step_ms=status.clock_step_ms,
         disk_free_bytes=status.disk_free_bytes,
         disk_full=status.disk_full,
         version=VERSION,

@@ -125,7 +125,7 @@ def test_a_voter_repeats_its_vote_but_gives_no_second_one() -> None:
         assert voter.node.vote == 1, f"node {candidate} gets the answer {granted}"
 
 
-def test_the_logs_time_begins_at_the_median_of_the_voters_that_elected_the_leader() -> None:
+def test_the_logs_time_begins_at_the_clocks_of_a_majority_of_the_voters() -> None:
     """The clocks of voters in an earlier, unsuccessful election do not count."""
     cluster = Cluster(5)
     candidate = cluster[1]
@@ -137,6 +137,8 @@ def test_the_logs_time_begins_at_the_median_of_the_voters_that_elected_the_leade
         candidate.persist()
         for voter, skew_ms in votes.items():
             candidate.receive(VoteResponse(voter, candidate.node.term, True, WALL + skew_ms))
+    assert candidate.node.role is Role.CANDIDATE  # It has three votes, but only two clocks agree.
+    candidate.receive(VoteResponse(5, candidate.node.term, False, WALL + 10_000))
     assert candidate.node.role is Role.LEADER
     assert candidate.node.log.last_time_ms == WALL + 10_000
 

@@ -107,6 +107,7 @@ STATUS = NodeStatus(
     data_differs=False,
     unloadable_items=0,
     clock_ms=1_700_000_000_123,
+    clock_step_ms=0,
     snapshot_index=35,
     snapshot_term=2,
     snapshots_created=4,

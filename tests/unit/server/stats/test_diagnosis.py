@@ -201,6 +201,13 @@ def test_with_two_clocks_nobody_knows_which_one_is_wrong() -> None:
     assert judge(nodes).findings[-1].startswith("The clocks of nodes 2 and 1 differ by 90 s.")
 
 
+def test_a_step_of_all_clocks_and_their_distance_from_this_host_are_notes() -> None:
+    verdict = judge([replace(node, clock_ms=3_600_000, clock_step_ms=-7_200_000) for node in NODES])
+    assert verdict.findings == []
+    assert verdict.notes[0].startswith("The clocks of most nodes were set back by 7200 s")
+    assert verdict.notes[1].startswith("The clocks of the nodes are 3600 s ahead of the clock of this host")
+
+
 def test_a_slow_reply_says_nothing_about_a_clock() -> None:
     assert judge([*NODES[:2], replace(NODES[2], clock_ms=2500, reply_ms=2600.0)]).findings == []
 

@@ -1,0 +1,31 @@
+"""When an entry in the log of a stopped node was written, for an operator to read."""
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from respraft.config import Config
+from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
+from respraft.raft.message import Entry
+from respraft.replica.payload import newest_offset
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.interface import LogStore
+from respraft.storage.state_files import read_stopped
+
+_READ_BYTES: Final = 4 << 20
+
+
+def entries_up_to(log: LogStore, last: int) -> Iterator[Entry]:
+    """Yield the entries from the first one of the log up to an index."""
+    position = log.first_index()
+    while position <= last:
+        entries = log.entries(position, last + 1, _READ_BYTES)
+        yield from entries
+        position = entries[-1].index + 1
+
+
+def written_at(config: Config, log: LogStore, index: int, time_ms: int) -> str:
+    """Return the log time of an entry as a date in UTC."""
+    stored = UnixTime(read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + META_WALL_OFFSET))
+    unix_ms = time_ms + newest_offset(entries_up_to(log, index), stored.offset_ms)
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(unix_ms / 1000))

@@ -1,0 +1,37 @@
+"""Convert between Unix time, which clients send and see, and the log's time, which the keyspace stores.
+
+They differ by a replicated offset (`replica/wall_offset.py`). It is 0 until the wall clocks are set.
+"""
+
+from typing import Final
+
+META_WALL_OFFSET: Final = b"keyspace/wall-offset"
+
+_LATEST: Final = (1 << 63) - 1
+
+
+class UnixTime:
+    def __init__(self, stored: bytes | None = None) -> None:
+        """Take the offset that `encode` has returned."""
+        self.offset_ms = int(stored or 0)
+        self._is_stored = stored is not None
+
+    def set_offset(self, offset_ms: int) -> None:
+        self.offset_ms, self._is_stored = offset_ms, True
+
+    def encode(self) -> bytes | None:
+        """Return what a state must keep. None: the offset has never changed."""
+        return b"%d" % self.offset_ms if self._is_stored else None
+
+    def to_log(self, unix_ms: int) -> int:
+        """Return the log's time at a Unix time."""
+        return _shifted(unix_ms, -self.offset_ms)
+
+    def from_log(self, time_ms: int) -> int:
+        """Return the Unix time at a time of the log."""
+        return _shifted(time_ms, self.offset_ms)
+
+
+def _shifted(time_ms: int, by_ms: int) -> int:
+    """A time stays positive and within 63 bits. Other numbers stay as they are: they may mean "no time"."""
+    return min(max(time_ms + by_ms, 1), _LATEST) if 0 < time_ms < _LATEST else time_ms
