@@ -146,7 +146,8 @@ class Clerk(Client):
         replies: list[Any] = list(self._exchange(connection, commands, waits=any(map(any, units))))
         places = []
         for unit, booked, end in zip(units, numbers, itertools.accumulate(map(len, sent)), strict=True):
-            executed = self._outcome("writes", any(unit), commands[end - 1], replies[end - 1 : end])
+            last = list(map(_refusal_of_all, replies[end - 1 : end]))
+            executed = self._outcome("writes", any(unit), commands[end - 1], last)
             if executed:
                 reply = replies[end - 1]
                 for number, place in zip(booked, reply if len(unit) > 1 else [reply], strict=True):
@@ -174,6 +175,13 @@ class Clerk(Client):
             outcome = {True: "done", False: "not executed", None: "unknown"}[executed]
             self._ledger.outcomes[f"{kind} {outcome}"] += 1
         return executed
+
+
+def _refusal_of_all(reply: object) -> object:
+    """A full disk refuses the scripts of a transaction one by one. Return that error for their list."""
+    if isinstance(reply, list) and all(str(each).startswith("OOM ") for each in reply):
+        return reply[0]
+    return reply
 
 
 class LongClerk(Clerk):
