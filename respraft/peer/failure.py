@@ -47,13 +47,13 @@ def cause_of_error(error: OSError) -> Cause:
     return Cause.CLOSED if isinstance(error, ConnectionResetError) else Cause.NO_ANSWER
 
 
-def cause_of_end(refusal: Refusal | None, *, broken: bool, by_peer: bool) -> Cause:
+def cause_of_end(refusal: Refusal | None, *, broken: bool, dropped: bool) -> Cause:
     """Return why a connection has ended in its handshake. The arguments are attributes of its `Link`."""
     if refusal is not None:
         return cause_of_refusal(refusal)
     if broken:
         return Cause.NOT_A_NODE
-    return Cause.CLOSED if by_peer else Cause.NO_ANSWER
+    return Cause.CLOSED if dropped else Cause.NO_ANSWER
 
 
 def cause_of_refusal(refusal: Refusal) -> Cause:

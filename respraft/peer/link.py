@@ -100,6 +100,9 @@ class Link(asyncio.Protocol):
         """The peer has broken the protocol, and this has ended the link."""
         self.ended_by_peer = False
         """The peer has closed or reset the connection."""
+        self.dropped = False
+        """The connection has ended, and neither by this node nor by a timeout. With TLS, that is all that a
+        node learns if the peer does not accept its certificate."""
         self.remote = ""
         """The peer's host, for the log."""
         self.ended = False
@@ -195,6 +198,7 @@ class Link(asyncio.Protocol):
             return
         if isinstance(error, ConnectionError) and not self.ended:
             self.ended_by_peer = True
+        self.dropped = self.ended_by_peer or not (self.ended or isinstance(error, TimeoutError))
         self.reason = self.reason or str(error or "closed")
         self.ended = True
         self._cancel_deadline()

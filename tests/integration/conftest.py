@@ -7,6 +7,8 @@ from typing import Any, Final
 import pytest
 
 from tests.integration.cluster import PATIENT, STEADY, Cluster, ClusterFactory, merged
+from tests.integration.prometheus import prometheus
+from tests.integration.watched import Watched
 
 _OUTPUT_SHOWN: Final = 4000
 """Characters of each node's output that a failure shows."""
@@ -57,11 +59,32 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
         yield cluster.start()
 
 
+@pytest.fixture(scope="module")
+def watched_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+    """What `watched` gives to all tests of a module."""
+    home = tmp_path_factory.mktemp("watched")
+    with Cluster(home, settings=PATIENT) as cluster:
+        for node_id in cluster.nodes:
+            cluster.launch(node_id)
+        with prometheus(cluster, home / "prometheus") as monitor:
+            cluster.wait_ready()
+            yield Watched(cluster.wait_for_features(), monitor)
+
+
+@pytest.fixture
+def watched(watched_cluster: Watched) -> Iterator[Watched]:
+    """Three ready nodes and a real Prometheus. The nodes are healed after the test."""
+    yield watched_cluster
+    watched_cluster.heal()
+
+
 def _clusters(fixtures: dict[str, Any]) -> list[Cluster]:
     found: list[Cluster] = []
     for value in fixtures.values():
         if isinstance(value, Cluster):
             found.append(value)
+        elif isinstance(value, Watched) and value.cluster not in found:
+            found.append(value.cluster)
         elif isinstance(value, ClusterFactory):
             found += value.made
     return found

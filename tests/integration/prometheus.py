@@ -42,9 +42,11 @@ class Prometheus:
             series: list[dict[str, Any]] = json.load(page)["data"]["result"]
         return series
 
-    def firing(self, alert: str) -> set[str]:
+    def firing(self, alert: str, **labels: str) -> set[str]:
         """Return the nodes for which an alert fires: "" if it is about the whole cluster."""
-        found = self.query(f'ALERTS{{alertname="{alert}", alertstate="firing"}}')
+        wanted = {"alertname": alert, "alertstate": "firing", **labels}
+        selector = ", ".join(f'{name}="{value}"' for name, value in wanted.items())
+        found = self.query(f"ALERTS{{{selector}}}")
         return {series["metric"].get("instance", "") for series in found}
 
 

@@ -2,19 +2,24 @@
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from respraft.cli.survey import survey, survey_any
 from respraft.net.client import parse_server
-from respraft.server.stats.diagnosis import judge
+from respraft.server.stats.diagnosis import judge, level_of
+from respraft.server.stats.node_view import UP, NodeView
+from respraft.version import VERSION
 from tests.chaos.proxy import Proxy, Rule
 from tests.integration.clocks import clock_ahead
-from tests.integration.cluster import PATIENT, Cluster
+from tests.integration.cluster import PATIENT, STEADY, Cluster, ClusterFactory
 from tests.integration.commands import address, respraft
 from tests.integration.eventually import eventually
 from tests.integration.injection import injected
+from tests.integration.ports import free_ports
+from tests.integration.releases import COMMITS, code_of
 
 
 def findings(cluster: Cluster, node_id: int) -> str:
@@ -97,3 +102,60 @@ def test_a_wrong_clock_a_slow_disk_and_a_partition_are_named(tmp_path: Path, pro
         eventually(lambda: "Node 2 runs, but it is cut off from the leader" in findings(cluster, 2))
         eventually(lambda: "Node 2 does not answer" in findings_of_page(cluster, 1))
         eventually(lambda: "the network between them is broken" in findings_of_page(cluster, 2))
+
+
+def announce(cluster: Cluster, addresses: dict[int, str]) -> None:
+    """Let nodes that have never run announce other client addresses than those at which they listen."""
+    for node in cluster.nodes.values():
+        path = node.directory / "respraft.toml"
+        text = path.read_text()
+        for node_id, announced in addresses.items():
+            text = text.replace(f'client = "{address(cluster, node_id)}"', f'client = "{announced}"')
+        path.write_text(text)
+
+
+def test_through_a_tunnel_the_reports_of_the_nodes_count(make_cluster: ClusterFactory) -> None:
+    stranger = make_cluster(nodes=1).start()  # It has the same cluster id, and a node 1.
+    cluster = make_cluster(settings=STEADY)
+    nowhere = [f"127.0.0.1:{port}" for port in free_ports(2)]
+    announce(cluster, {1: address(stranger, 1), 2: nowhere[0], 3: nowhere[1]})
+    cluster.start()
+
+    def healthy(node_id: int) -> list[NodeView] | None:
+        nodes = survey(parse_server(address(cluster, node_id)))
+        return nodes if judge(nodes).works and all(node.state == UP for node in nodes) else None
+
+    for node_id in cluster.nodes:
+        nodes = eventually(partial(healthy, node_id))
+        assert len({(node.origin, node.leader, node.version) for node in nodes}) == 1
+        assert all(node.unreached and not node.suspect for node in nodes)
+        assert "another node or cluster answers" in nodes[0].unreached
+    leader, followers = cluster.leader(), cluster.followers()
+    cluster.kill(followers[0])
+    shown = respraft("status", address(cluster, followers[1]))
+    said = " ".join(shown.stdout.split())
+    assert shown.returncode == 1
+    assert f"Node {followers[0]} does not " in said
+    assert "This tool cannot reach these nodes" in said
+    assert "recover" not in said
+    cluster.kill(followers[1])
+    eventually(lambda: "`respraft recover`. It is dangerous" in findings(cluster, leader))
+
+
+def test_an_unfinished_upgrade_is_shown_by_nodes_of_both_releases(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    cluster = make_cluster(settings=STEADY)
+    cluster.nodes[3].code = code_of(COMMITS["0.2.0"], tmp_path)
+    announce(cluster, {2: f"127.0.0.1:{free_ports(1)[0]}"})
+    cluster.start()
+    note = f"An upgrade is unfinished: 0.2.0 on node 3; {VERSION} on nodes 1 and 2."
+
+    def is_noted(node_id: int) -> bool:
+        nodes = survey(parse_server(address(cluster, node_id)))
+        verdict = judge(nodes)
+        return verdict.works and level_of(nodes) == 2 and note in " ".join(verdict.notes)
+
+    for node_id in (1, 3):
+        eventually(partial(is_noted, node_id))
+    eventually(lambda: note in " ".join(json.loads(cluster.http(1, "/status.json")[1])["notes"]))

@@ -158,7 +158,7 @@ PROPOSALS_LOST: Final = PROPOSALS.labels("lost")
 WRITES_BLOCKED: Final = Gauge(
     "respraft_writes_blocked",
     "1 while this node serves no writes although it may be ready. 'disk_full': commands that add data get "
-    "OOM, because the disk of a node is nearly full. 'client_pause': writes wait for the end of CLIENT PAUSE.",
+    "OOM, because the disk of a node is nearly full. 'client_pause': writes wait for CLIENT UNPAUSE.",
     ["cause"],
     registry=REGISTRY,
 )

@@ -189,3 +189,21 @@ def test_a_node_cannot_fill_the_memory_of_others_with_reports() -> None:
         others = [Report(NodeView(number, "")) for number in range(first, first + 50)]
         reports.on_bus_message(2, msgspec.msgpack.encode([Report(NodeView(2, "")), *others]))
     assert len(reports._known) == NODES_MAX
+
+
+def test_a_report_ends_with_the_link_to_its_node() -> None:
+    world = World()
+    world.send()
+    world.nodes[1].link_down(3)
+    assert [node.state for node in world.seen_by(1)] == [UP, UP, STOPPED]
+
+
+def test_a_report_does_not_become_younger_when_it_is_passed_on() -> None:
+    world = World()
+    world.cut.add(frozenset((1, 3)))
+    world.send()
+    world.send(1, 2)
+    assert world.seen_by(1)[2].age_ms == 1000
+    for _ in range(int(FRESH_S)):
+        world.send(1, 2)
+    assert not world.seen_by(1)[2].answers

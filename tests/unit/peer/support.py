@@ -10,6 +10,7 @@ import msgspec
 import uvloop
 
 from respraft.config import PeerConfig
+from respraft.net.tls import Certificates
 from respraft.peer.codec import Buffer, Codec
 from respraft.peer.interface import Identity, Introduction, Objection
 from respraft.peer.network import PeerNetwork
@@ -136,6 +137,7 @@ class Nodes:
         incarnation: int | None = None,
         listen: str = "127.0.0.1:0",
         snapshots: SnapshotOwner | None = None,
+        certificates: Certificates | None = None,
     ) -> tuple[PeerNetwork[AnyMessage], Owner]:
         owner = Owner()
         network = PeerNetwork(
@@ -152,6 +154,7 @@ class Nodes:
             rng=random.Random(node_id),
             snapshots=snapshots,
             secret=secret,
+            certificates=certificates,
         )
         await network.start(listen)
         self.owners[node_id] = owner

@@ -3,10 +3,15 @@
 import asyncio
 import random
 import struct
+from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
+import trustme
 
+from respraft.config import TlsConfig
 from respraft.config.open_files import shares
+from respraft.net.tls import Certificates
 from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import Dialing
 from tests.integration.ports import free_ports
@@ -20,6 +25,7 @@ from tests.unit.peer.support import (
     introduction,
     peer_config,
     run_with_nodes,
+    turns,
 )
 
 
@@ -314,6 +320,30 @@ def test_both_nodes_know_why_they_cannot_connect(
             network.set_peers(nodes.addresses())
         await first.until(lambda: one.status()[2].cause == cause)
         await second.until(lambda: two.status()[1].cause == cause)
+
+    run_with_nodes(whole)
+
+
+@pytest.mark.parametrize("cause", ["certificate_expired", "certificate_untrusted", "closed"])
+def test_a_node_knows_what_is_wrong_with_the_certificate_of_a_peer(cause: str, tmp_path: Path) -> None:
+    """With `closed`, the peer uses no TLS."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "authority")
+    expired = authority.issue_cert("node", not_after=datetime(2001, 1, 1, tzinfo=UTC))
+    bad = expired if cause == "certificate_expired" else trustme.CA().issue_cert("node")
+
+    async def whole(nodes: Nodes) -> None:
+        for node_id, issued in ((1, authority.issue_cert("node")), (2, bad)):
+            path = tmp_path / str(node_id)
+            issued.private_key_and_cert_chain_pem.write_to_path(path)
+            files = TlsConfig(certificate_file=str(path), ca_file=str(tmp_path / "authority"))
+            mode = "off" if (node_id, cause) == (2, "closed") else "required"
+            await nodes.start(node_id, config=peer_config(tls=mode), certificates=Certificates(files))
+        one, two = nodes.networks.values()
+        for network in (one, two):
+            network.set_peers(nodes.addresses())
+        while (one.status()[2].cause, two.status()[1].cause) != (cause, "closed"):
+            await turns()
 
     run_with_nodes(whole)
 

@@ -134,6 +134,12 @@ def test_the_node_that_knows_the_cause_is_believed() -> None:
     assert absence.startswith("Node 3 takes no part")
 
 
+def test_tls_on_one_side_only_is_named() -> None:
+    nodes = [failing(replace(node, peer_tls="off"), Cause.CLOSED, 3) for node in NODES[:2]]
+    odd = failing(replace(NODES[2], leader=0, peer_tls="required"), Cause.CLOSED, 1, 2)
+    assert judge([*nodes, odd]).findings[0].startswith("The TLS settings of node 3 and nodes 1 and 2")
+
+
 def test_a_new_node_with_a_wrong_secret_is_not_told_to_repair_its_data() -> None:
     findings = judge([failing(replace(NODES[2], state="refused", leader=0), Cause.SECRET, 1, 2)]).findings
     assert "The cluster secrets of node 3 and nodes 1 and 2 differ" in findings[1]
