@@ -33,7 +33,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
-	applications differential redis-suite fuzz generate clean
+	soak applications differential redis-suite fuzz generate clean
 
 help: ## List the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -69,6 +69,9 @@ format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct b
 
 bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against redis-server, etcd and pysyncobj; takes minutes
 	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
+
+soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30
+	$(RUN_COMPILED) $(BIN)/python -m benchmarks.soak --minutes $(MINUTES) $(ARGS)
 
 sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" repeats one run
 	$(BIN)/python -m tests.simulation --seeds $(SEEDS) --jobs $(JOBS) $(ARGS)

@@ -5,6 +5,6 @@
 `compare.py` (the result).
 
 Beside it, each a program of its own about respraft alone: `scale` (nodes, connections, keys, values), `size`
-(memory, disk, restart), `tails` (p99 during compaction, transfer and rejoin), `soak` (memory over time) and
-`failover` (how long clients wait when a leader goes).
+(memory, disk, restart), `tails` (p99 during compaction, transfer and rejoin), `soak` (a steady load),
+`leaks` (memory under failovers) and `failover` (how long clients wait when a leader goes).
 """
