@@ -275,6 +275,10 @@ class KeyspaceMachine:
             self._retired.popleft()
         return self._keyspace.takes_more()
 
+    def age_cache(self) -> None:
+        """Call `Keyspace.age`, between two turns."""
+        self._keyspace.age()
+
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""
         return self._keyspace.meta(key)

@@ -65,6 +65,10 @@ CACHE_BYTES_MAX: Final = 32 << 20
 EVICTED_AT_ONCE: Final = 1024
 """Rows that one map evicts from the read cache before it is the next map's turn."""
 
+AGED_SHARE: Final = 16
+AGED_BYTES_MAX: Final = 1 << 20
+"""`Keyspace.age` evicts this part of the read cache, and at most so many bytes: a few milliseconds."""
+
 ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once. The event loop waits for the GIL meanwhile."""
 
@@ -113,6 +117,7 @@ class Keyspace:
         times."""
         self.evicted_bytes = 0
         """How much `trim` has evicted."""
+        self._aged_bytes = 0  # The size of the read cache after the last `age`.
         self.journal: Journal = []
         """What the present command has changed. The executor empties it after each command."""
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
@@ -316,7 +321,7 @@ class Keyspace:
         parts = [(rows.prefix, rows.copy_changes()) for rows in self._tally.changed]
         store, size = self._store, self._tally.changed_bytes
         self._due = self._due or size > COPIED_BYTES_MAX
-        return lambda: _step(store, besides, parts, cleared, [], [], size, [])
+        return lambda: _step(store, besides, parts, cleared, [], size, [])
 
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
@@ -352,9 +357,24 @@ class Keyspace:
 
     def trim(self) -> None:
         """Evict rows from the read cache until it is within its limit."""
+        if self._tally.read_bytes > self._read_bytes_max:
+            before = self._tally.read_bytes
+            self._evict_to(self._read_bytes_max)
+            self.evicted_bytes += before - self._tally.read_bytes
+
+    def age(self) -> None:
+        """Evict some old rows if the read cache has grown since the last call. Call it every few seconds.
+
+        Keys that come and go would fill the cache, however slowly. So it stays at what a few minutes bring.
+        """
+        size = self._tally.read_bytes
+        self._evict_to(max(self._aged_bytes, size - min(size // AGED_SHARE, AGED_BYTES_MAX)))
+        self._aged_bytes = self._tally.read_bytes
+
+    def _evict_to(self, size: int) -> None:
         reading = self._tally.reading
-        turns, before = len(reading), self._tally.read_bytes
-        while self._tally.read_bytes > self._read_bytes_max and turns:
+        turns = len(reading)
+        while self._tally.read_bytes > size and turns:
             rows = next(iter(reading))
             del reading[rows]
             if not rows.forget(EVICTED_AT_ONCE):
@@ -365,7 +385,6 @@ class Keyspace:
             else:
                 reading[rows] = None
                 turns -= 1
-        self.evicted_bytes += before - self._tally.read_bytes
 
     def unpin(self) -> None:
         """Let the read cache evict the large rows that commands have read. Call this between commands."""
@@ -416,11 +435,10 @@ class Keyspace:
         size = self._tally.changed_bytes
         self._tally.changed.clear()
         self._tally.changed_bytes = 0
-        large: list[tuple[bytes, bytes]] = []  # Collections that are deleted as a range.
         future = self._store.begin_write_down(
-            lambda: _step(self._store, besides, parts, cleared, dropped, large, size, done)
+            lambda: _step(self._store, besides, parts, cleared, dropped, size, done)
         )
-        future.add_done_callback(lambda future: _mark(self._store, write, large, future))
+        future.add_done_callback(lambda future: _mark(write, future))
         self._on_way.append(future)
         return future
 
@@ -457,7 +475,6 @@ def _step(
     parts: list[tuple[bytes, WriteBuffer]],
     cleared: list[tuple[bytes, bytes]],
     dropped: list[bytes],
-    large: list[tuple[bytes, bytes]],
     size: int,
     done: list[WriteBuffer],
 ) -> Step:
@@ -471,12 +488,12 @@ def _step(
         low, high = _range(prefix)
         keys = list(islice(store.keys(low, high), RANGE_ROWS_MIN + 1))
         if len(keys) > RANGE_ROWS_MIN:
-            large.append((low, high))
+            cleared.append((low, high))
         else:
             deleted += keys
     return Step(
         _blocks(besides, parts, deleted),
-        cleared + large,
+        cleared,
         len(besides) + len(deleted) + sum([len(changes.rows) for _, changes in parts]),
         size,
     )
@@ -496,10 +513,6 @@ def _blocks(
             yield [prefix + key for key in changes.in_order(keys[start:end])], values[start:end]
 
 
-def _mark(
-    store: StateStore, write: StoreWrite, large: list[tuple[bytes, bytes]], future: "Future[Any]"
-) -> None:
+def _mark(write: StoreWrite, future: "Future[Any]") -> None:
     if future.exception() is None:
         write.done = True
-        for low, high in large:
-            store.compact(low, high)

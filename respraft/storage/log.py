@@ -6,7 +6,8 @@ A write is one atomic batch of records (`log_record.py`). It consists of these s
 2. The mark (`log_mark.py`) notes that this write is durable.
 3. The fields that readers use change. Then `append` returns, and the node may tell others of the write.
 
-Removed entries are deleted as a range in such a batch. A compaction frees their disk space later.
+Removed entries are deleted as a range in such a batch. A compaction frees their disk space later
+(`log_space.py`).
 
 `open_log` opens a log in these steps. Only the last one changes anything on disk:
 
@@ -37,17 +38,12 @@ from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, make_directory, sync_directory
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed
 from respraft.storage.log_check import check_log, is_new, refusal_of
-from respraft.storage.log_head import Head, after_append, after_cut, after_install, identity_at_start
+from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_mark import Mark
 from respraft.storage.log_options import log_options
 from respraft.storage.log_record import Found, RecordDamaged
-from respraft.storage.rocksdb import Compactor, open_database
-
-COMPACT_BYTES_MIN: Final = 16 << 20
-COMPACT_SHARE: Final = 4
-"""Removed entries are compacted when they take this many bytes and a fourth of the space of the remaining
-ones. A compaction may rewrite all remaining entries, so this limits the work to four times what the log
-writes."""
+from respraft.storage.log_space import LogSpace
+from respraft.storage.rocksdb import open_database
 
 RECENT_WRITES: Final = 7
 """Number of last writes that show whether the disk is slow. A slow disk gets few, large writes."""
@@ -84,7 +80,7 @@ class RocksLog(LogStore):
         self._last_crc = last_crc  # Checksum of the last record. Only the writing thread uses it.
         self._failure: str | None = None
         self._closed = False
-        self._compactor = Compactor(database, "respraft-log-compaction")
+        self._space = LogSpace(database, found.head)
         self._fsync_count = 0
         self._fsync_ns_total = 0
         self._fsync_ns_max = 0
@@ -125,8 +121,9 @@ class RocksLog(LogStore):
         self._last_crc = crc
         self._written_bytes += size
         self._head = after
+        self._space.appended(after.last_index, size)
         if after.first_index != head.first_index:
-            self._free_space()
+            self._space.removed(after)
 
     def install(self, hard_state: HardState, point: SnapshotPoint, state_number: int) -> None:
         self._check_usable()
@@ -141,7 +138,7 @@ class RocksLog(LogStore):
         self._write(batch)
         self._last_crc = 0
         self._head = after
-        self._free_space()
+        self._space.removed(after)
 
     def replace_payload(self, index: Index, payload: bytes) -> None:
         """Give an entry another payload, even a committed one, in one atomic write. No node may be running.
@@ -179,7 +176,7 @@ class RocksLog(LogStore):
         except OSError as error:
             self._fail(f"cannot sync {self._directory.mark}: {error}", error)
         if self._head.first_index > 1:
-            self._free_space()  # The previous process may have ended before it did this.
+            self._space.removed(self._head)  # The previous process may have ended before it did this.
 
     def _point(self, index: Index) -> SnapshotPoint:
         entry = self.entries(index, index + 1, 0)[0]
@@ -221,12 +218,6 @@ class RocksLog(LogStore):
         self._fsync_ns_total += took_ns
         self._fsync_ns_max = max(self._fsync_ns_max, took_ns)
         self._fsync_ns_recent = (*self._fsync_ns_recent[1 - RECENT_WRITES :], took_ns)
-
-    def _free_space(self) -> None:
-        """Compact the removed entries when there are enough of them."""
-        head, database = self._head, self._database
-        low, high = log_record.entry_key(0), log_record.entry_key(head.first_index)
-        self._compactor.begin(low, high, lambda: _is_worth_compacting(database, head))
 
     # Reading: on any thread
 
@@ -315,9 +306,9 @@ class RocksLog(LogStore):
         if self._closed:
             return
         self._closed = True
-        self._compactor.close(finish=True)
-        # After a failed write RocksDB may raise that error again.
-        with contextlib.suppress(Exception) if self._failure else contextlib.nullcontext():
+        cancelled = self._space.close()
+        # RocksDB tries to flush, which it need not. After a failed write it may raise that error again.
+        with contextlib.suppress(Exception) if self._failure or cancelled else contextlib.nullcontext():
             self._database.close()
         self._mark.close()
         self._directory.close()
@@ -386,16 +377,3 @@ def _open_for_writing(directory: DataDirectory, found: Found, last_crc: int, mem
     except BaseException:
         mark.close()
         raise
-
-
-def _is_worth_compacting(database: Rdict, head: Head) -> bool:
-    """Return whether removed entries take enough space, estimated as if all entries had the same size."""
-    files = database.live_files()
-    starts = [index for file in files if (index := log_record.index_of(file["start_key"])) is not None]
-    lowest = min(starts, default=head.first_index)
-    if lowest >= head.first_index:
-        return False
-    share = (head.first_index - lowest) / (max(head.last_index, head.first_index) + 1 - lowest)
-    size: int = sum(file["size"] for file in files)
-    removed = share * size
-    return removed >= max(COMPACT_BYTES_MIN, (size - removed) / COMPACT_SHARE)

@@ -13,7 +13,7 @@ from typing import Final
 from rocksdict import DBCompressionType, DBRecoveryMode, Options
 
 from respraft.config.open_files import shares
-from respraft.storage.rocksdb import limit_open_files
+from respraft.storage.rocksdb import limit_open_files, limit_own_files
 
 WRITE_BUFFER_BYTES: Final = 32 << 20
 """Entries in memory before RocksDB writes them to a file."""
@@ -36,10 +36,6 @@ LEVEL_0_FILES_STOP: Final = 1 << 20
 BACKGROUND_JOBS: Final = 2
 """One flush and one compaction."""
 
-INFO_LOGS_MAX: Final = 2
-"""How many of RocksDB's own text logs are kept, each with at most INFO_LOG_BYTES_MAX."""
-INFO_LOG_BYTES_MAX: Final = 1 << 20
-
 
 def log_options(memory_bytes: int = 0) -> Options:
     """Return new options for a log that exists. `memory_bytes` is the node's limit, or 0."""
@@ -58,8 +54,5 @@ def log_options(memory_bytes: int = 0) -> Options:
     options.set_max_background_jobs(BACKGROUND_JOBS)
     limit_open_files(options, shares().log)
     options.set_skip_stats_update_on_db_open(True)
-    options.set_stats_dump_period_sec(0)
-    options.set_stats_persist_period_sec(0)
-    options.set_keep_log_file_num(INFO_LOGS_MAX)
-    options.set_max_log_file_size(INFO_LOG_BYTES_MAX)
+    limit_own_files(options)
     return options

@@ -1,14 +1,9 @@
 """What the databases of the log and of the state have in common: opening, a damage check, and compaction."""
 
-import logging
 import mmap
 import struct
-import time
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from threading import Event, Lock
-from typing import Final, TypeAlias
+from typing import Final
 
 from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict
 
@@ -16,10 +11,12 @@ from respraft.storage.interface import StorageFailed
 
 COLUMN_FAMILY: Final = "default"
 
-_Range: TypeAlias = tuple[bytes, bytes, Callable[[], bool]]
+INFO_LOGS_MAX: Final = 2
+INFO_LOG_BYTES_MAX: Final = 256 << 10
+"""How many of RocksDB's own text logs are kept, and the size of each."""
 
-_log: Final = logging.getLogger("respraft.storage")
-
+MANIFEST_BYTES_MAX: Final = 4 << 20
+"""RocksDB begins a new MANIFEST at this size."""
 
 BLOCK_BYTES: Final = 32 * 1024
 
@@ -72,68 +69,26 @@ def is_damaged(path: Path, options: Options) -> bool:
     return False
 
 
-class Compactor:
-    """Compacts ranges of deleted keys on a thread, so that their disk space becomes free.
+def compact(database: Rdict, low: bytes, high: bytes) -> None:
+    """Rewrite the files with the keys from `low` to `high`, without deleted and overwritten rows.
 
-    Deleting a range only writes a marker, which makes reads slower. The files keep the deleted rows until a
-    compaction rewrites them, and RocksDB may not start one for a long time. Reads and writes continue during
-    a compaction.
+    It flushes the memtable first if that has a row of the range. Reads and writes continue meanwhile, because
+    rocksdict releases the GIL. It reports no failure: if the disk has failed, the next write fails as well.
     """
+    options = CompactOptions()
+    options.set_exclusive_manual_compaction(False)  # RocksDB's own compactions continue.
+    # A file that overlaps no other one is moved to the last level as it is, with its deletions.
+    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    database.compact_range(low, high, options)
 
-    def __init__(self, database: Rdict, name: str, *, pause: int = 0) -> None:
-        """Prepare the thread. Call `close` before the database is closed.
 
-        Args:
-            database: The database with the ranges.
-            name: The name of the thread.
-            pause: How long to wait after a compaction, as a multiple of its duration.
-        """
-        self._database = database
-        self._worker = ThreadPoolExecutor(1, thread_name_prefix=name)
-        self._pause = pause
-        self._next_s = 0.0
-        self._closing = Event()
-        self._lock = Lock()
-        # Ranges for the next run. If there are any, that run has been submitted.
-        self._ranges: list[_Range] = []
-
-    def begin(self, low: bytes, high: bytes, is_due: Callable[[], bool] = lambda: True) -> None:
-        """Compact the keys from `low` to `high` in the next run, if `is_due` returns True then."""
-        with self._lock:
-            self._ranges.append((low, high, is_due))
-            if len(self._ranges) > 1:
-                return
-        self._worker.submit(self._run)
-
-    def close(self, *, finish: bool) -> None:
-        """Finish all compactions, or cancel them. Afterwards the database can only be closed."""
-        if not finish:
-            self._closing.set()
-            self._database.cancel_all_background(True)
-        self._worker.shutdown()
-
-    def _run(self) -> None:
-        self._closing.wait(self._next_s - time.monotonic())
-        with self._lock:
-            ranges, self._ranges = self._ranges, []
-        begin_s = time.monotonic()
-        for low, high, is_due in ranges:
-            if not self._closing.is_set():
-                self._compact(low, high, is_due)
-        end_s = time.monotonic()
-        self._next_s = end_s + self._pause * (end_s - begin_s)
-
-    def _compact(self, low: bytes, high: bytes, is_due: Callable[[], bool]) -> None:
-        try:
-            if is_due():
-                options = CompactOptions()
-                options.set_exclusive_manual_compaction(False)  # RocksDB's own compactions continue.
-                self._database.compact_range(low, high, options)
-        except Exception as error:
-            if not self._closing.is_set():
-                # Only disk space depends on it. If the disk has failed, the next write fails as well.
-                path = self._database.path()
-                _log.warning("cannot free the disk space of deleted rows in %s: %s", path, error)
+def limit_own_files(options: Options) -> None:
+    """Keep RocksDB's text logs and its MANIFEST small. Both grow with each flush."""
+    options.set_stats_dump_period_sec(0)
+    options.set_stats_persist_period_sec(0)
+    options.set_keep_log_file_num(INFO_LOGS_MAX)
+    options.set_max_log_file_size(INFO_LOG_BYTES_MAX)
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX)
 
 
 def find_recycled_record(directory: Path) -> tuple[Path, int] | None:

@@ -15,6 +15,7 @@ How it is tuned:
   is such a get. So the memtable has a filter over whole keys. Files have filters as well.
 * Iterators have an upper bound. Without one, an iterator at the end of a database would walk through all
   deleted rows behind it.
+* Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many.
 
 A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
 deletion of a range into such a file. So a change with ranges has three durable steps:
@@ -49,9 +50,11 @@ from rocksdict import (
 )
 
 from respraft.config.open_files import shares
+from respraft.storage.dead_rows import Sample, Survey
 from respraft.storage.directory import sync_directory
 from respraft.storage.interface import StartRefused, StorageFailed
-from respraft.storage.rocksdb import Compactor, find_recycled_record, limit_open_files, open_database
+from respraft.storage.reclaimer import Reclaimer
+from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
 from respraft.storage.state_interface import END, StateStore
 
@@ -85,13 +88,11 @@ BACKGROUND_JOBS: Final = 2
 MEMTABLE_OVERHEAD_BYTES: Final = 100
 """Upper limit for what a row takes in a memtable besides its key and value. It is usually 40."""
 
-COMPACTION_PAUSE: Final = 9
-"""A compaction of a deleted range may rewrite 400 MB of other rows: all flushed files, and the files of the
-next level that they overlap. With this pause, such compactions take at most a tenth of the time. Ranges that
-are deleted during the pause are compacted together."""
+COMPACTION_BYTES_MAX: Final = 512 << 20
+"""A long compaction is made in jobs of this size. RocksDB compacts flushed files only between them."""
 
-INFO_LOGS_MAX: Final = 2
-"""How many of RocksDB's own text logs are kept."""
+UNCACHE_EFFORT: Final = 300
+"""How hard RocksDB looks for the blocks of a deleted file in its cache. They would slowly fill it."""
 
 INGESTING: Final = b"\0ingest"
 """A key that exists while the ranges of a change are deleted, and its file is not ingested yet."""
@@ -127,6 +128,8 @@ class RocksStateStore(StateStore):
             options.set_max_file_opening_threads(1)
         try:
             self._database = open_database(path, options, AccessType.read_only(False) if read_only else None)
+            if not read_only:  # rocksdict has no method for this option.
+                self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
         except Exception as error:
             raise StorageFailed(f"cannot open the state database {path}: {error}") from error
         if self.get(HALF_WAY) is not None:
@@ -141,7 +144,8 @@ class RocksStateStore(StateStore):
         elif not read_only:
             with contextlib.suppress(OSError):  # Only disk space depends on it.
                 self._ingested.unlink()
-        self._compactor = Compactor(self._database, "respraft-state-compaction", pause=COMPACTION_PAUSE)
+        self.reclaimer: Final = Reclaimer(self._database, path, self._write_options)
+        """A node starts it."""
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -171,7 +175,25 @@ class RocksStateStore(StateStore):
         return begun
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
-        self._write(puts, puts.values(), cleared)
+        ranges = self.reclaimer.weigh_ranges(cleared)
+        with self.reclaimer.writing:
+            self._write(puts, puts.values(), cleared)
+        self.reclaimer.note((), ranges)
+
+    def survey(self) -> Survey:
+        """Return a survey for a change that is not written yet."""
+        options = ReadOptions()
+        cast(Any, options).fill_cache(False)
+        database: Any = self._database
+
+        def read(key: bytes, large: bool) -> bytes | None:
+            try:  # Only for a list of keys does rocksdict release the GIL.
+                value = database.get([key], None, options)[0] if large else database.get(key, None, options)
+            except Exception:
+                return None  # The change does not depend on this row.
+            return cast(bytes | None, value)
+
+        return Survey(read)
 
     def _write(
         self,
@@ -194,6 +216,13 @@ class RocksStateStore(StateStore):
             raise StorageFailed(f"cannot write to the state database: {error}") from error
 
     def write_down(self, step: Step) -> None:
+        survey, ranges = self.survey(), self.reclaimer.weigh_ranges(step.cleared)
+        with self.reclaimer.flushing:
+            self._write_step(Step(survey.passing(step.rows), step.cleared, step.count, step.size))
+            self.reclaimer.note(survey.samples, ranges)
+            self.flush()
+
+    def _write_step(self, step: Step) -> None:
         memory = MEMTABLE_OVERHEAD_BYTES * step.count + step.size
         small = step.count <= PUTS_AT_ONCE and step.size <= BYTES_AT_ONCE
         if small or memory > self._write_buffer_bytes // 2:
@@ -206,20 +235,32 @@ class RocksStateStore(StateStore):
         else:
             self.flush()  # The memtable is empty now, so the whole step gets into one file.
             self._write_in_pieces(step)
-        self.flush()
 
     def _write_in_pieces(self, step: Step) -> None:
         self._half_way = True
-        for keys, values, cleared in in_pieces(step, PUTS_AT_ONCE):
-            self._write(keys, values, cleared)
-            give_way()
+        try:
+            for keys, values, cleared in in_pieces(step, PUTS_AT_ONCE):
+                self._write(keys, values, cleared)
+                give_way()
+        except BaseException:
+            self.reclaimer.stop()  # A compaction would flush the pieces.
+            raise
         self._half_way = False
 
-    def ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
+    def ingest(
+        self, path: Path, cleared: Sequence[tuple[bytes, bytes]], samples: Sequence[Sample] = ()
+    ) -> None:
         """Delete ranges, then add the rows of a file from `CopyStateStore.save`: atomically and durably.
 
-        The file is gone afterwards. Readers may see a part of the change during the call.
+        The file is gone afterwards. Readers may see a part of the change during the call. `samples` are those
+        of the file's rows.
         """
+        ranges = self.reclaimer.weigh_ranges(cleared)
+        with self.reclaimer.flushing:
+            self._clear_and_ingest(path, cleared)
+            self.reclaimer.note(samples, ranges)
+
+    def _clear_and_ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
         self.flush()  # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.
         if cleared:
             try:
@@ -227,7 +268,7 @@ class RocksStateStore(StateStore):
                 sync_directory(self._ingested.parent)
             except OSError as error:
                 raise StorageFailed(f"cannot move {path} to the state database: {error}") from error
-            self.write({INGESTING: b""}, cleared)
+            self._write([INGESTING], [b""], cleared)
             self.flush()
         self._ingest(self._ingested if cleared else path)
 
@@ -239,32 +280,35 @@ class RocksStateStore(StateStore):
         except Exception as error:
             raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
 
-    def compact(self, low: bytes, high: bytes) -> None:
-        # A compaction flushes the memtable if that contains rows of the range. It must not flush a part of a
-        # step. So the deletion itself is flushed here, and later steps write nothing to the range.
-        self.flush()
-        self._compactor.begin(low, high)
+    def dead_bytes(self) -> int:
+        return self.reclaimer.dead_bytes
+
+    def reclaim_soon(self) -> None:
+        self.reclaimer.end_rest()
 
     def flush(self) -> None:
         try:
-            self._database.flush(wait=True)
+            with self.reclaimer.flushing:
+                self._database.flush(wait=True)
         except Exception as error:
             raise StorageFailed(f"cannot flush the state database: {error}") from error
 
     def checkpoint(self, path: Path) -> None:
-        # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.
-        self.flush()
-        try:
-            Checkpoint(self._database).create_checkpoint(str(path))
-        except Exception as error:
-            raise OSError(f"cannot create the checkpoint {path}: {error}") from error
+        with self.reclaimer.flushing:
+            self.flush()  # RocksDB would flush as well, but rocksdict holds the GIL meanwhile.
+            with self.reclaimer.copied_to(path):
+                try:
+                    Checkpoint(self._database).create_checkpoint(str(path))
+                except Exception as error:
+                    raise OSError(f"cannot create the checkpoint {path}: {error}") from error
 
     def close(self) -> None:
         if self._half_way:
             return  # Closing the database would flush a part of a step. The next start sees a crash instead.
         if not self._read_only:
+            self.reclaimer.stop()
             self.flush()
-            self._compactor.close(finish=False)
+            self.reclaimer.close()
         with contextlib.suppress(Exception):  # `close` also tries to flush, which is no longer possible.
             self._database.close()
 
@@ -310,10 +354,9 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int) -> Options:
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())
     options.set_max_background_jobs(BACKGROUND_JOBS)
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     limit_open_files(options, shares().state)
-    options.set_keep_log_file_num(INFO_LOGS_MAX)
-    options.set_stats_dump_period_sec(0)
-    options.set_stats_persist_period_sec(0)
+    limit_own_files(options)
     tables = BlockBasedOptions()
     # RocksDB's default cache has shards of half a MiB, and keeps no block that is larger than a shard.
     tables.set_block_cache(Cache.new_hyper_clock_cache(block_cache_bytes, BLOCK_BYTES))

@@ -3,15 +3,17 @@
 import shutil
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, groupby, islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
 from rocksdict import SstFileWriter
 
+from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import INGESTING, RocksStateStore, state_options
-from respraft.storage.state_batches import Step
+from respraft.storage.state_batches import PUTS_AT_ONCE, Step
 from respraft.storage.state_interface import StateStore
 
 _MEMTABLE_BYTES: Final = 1 << 20
@@ -36,8 +38,6 @@ class CopyStateStore(StateStore):
         self._order: list[bytes] | None = None  # The sorted keys of `_rows`. None: they must be sorted again.
         self.cleared: list[tuple[bytes, bytes]] = []
         """Ranges in which the rows of the checkpoint are deleted. They are sorted, and do not overlap."""
-        self.to_compact: list[tuple[bytes, bytes]] = []
-        """The ranges that `compact` has got."""
 
     def get(self, key: bytes) -> bytes | None:
         if key in self._rows:
@@ -79,9 +79,6 @@ class CopyStateStore(StateStore):
         self._rows, self._order = rows, None
         self.cleared = _united([*self.cleared, *step.cleared])
 
-    def compact(self, low: bytes, high: bytes) -> None:
-        self.to_compact.append((low, high))
-
     def flush(self) -> None:
         """Do nothing: the changes stay in memory."""
 
@@ -121,6 +118,14 @@ class CopyStateStore(StateStore):
         except Exception as error:
             raise StorageFailed(f"cannot write the changes to {path}: {error}") from error
         return True
+
+    def samples(self) -> list[Sample]:
+        """Return samples of the rows of the checkpoint that the changed rows replace."""
+        survey, order = self._base.survey(), self._sorted()
+        for _, of_kind in groupby(order, key=itemgetter(slice(1))):
+            while keys := list(islice(of_kind, PUTS_AT_ONCE)):
+                survey.look_at(keys, list(map(self._rows.__getitem__, keys)))
+        return survey.samples
 
     def _is_cleared(self, key: bytes) -> bool:
         place = bisect_left(self.cleared, (key + b"\0",))

@@ -88,14 +88,13 @@ class StateStore(Protocol):
         done.set_result(None)
         return done
 
-    def compact(self, low: bytes, high: bytes) -> None:
-        """Free the disk space of the deleted rows with low <= key < high, in the background.
+    def dead_bytes(self) -> int:
+        """Return about how many bytes of deleted and overwritten rows the store's files still have."""
+        return 0
 
-        All rows of the range are deleted already, and nobody writes to it any more. Reads and writes of other
-        rows continue meanwhile. A failure is logged and has no other effect. If the process ends before the
-        compaction, RocksDB frees the space some time later.
-        """
-        ...
+    def reclaim_soon(self) -> None:
+        """Note that the node is idle, so that freeing the space of such rows need not spare the processor."""
+        return
 
     def flush(self) -> None:
         """Make all earlier writes durable. Any thread may call this method."""

@@ -65,9 +65,6 @@ class MemoryStateStore(StateStore):
         self.write(puts, step.cleared)
         self.flush()
 
-    def compact(self, low: bytes, high: bytes) -> None:
-        """Do nothing: deleted rows take no space."""
-
     def flush(self) -> None:
         for puts, cleared in self._unflushed:
             _change(self._disk, puts, cleared)

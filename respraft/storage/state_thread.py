@@ -15,6 +15,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
+from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
@@ -61,15 +62,20 @@ class ThreadedStateStore(StateStore):
         self.changes += 1
         return self._submit(lambda: self._write_down(build))
 
-    def ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
+    def ingest(
+        self, path: Path, cleared: Sequence[tuple[bytes, bytes]], samples: Sequence[Sample] = ()
+    ) -> None:
         """Call `RocksStateStore.ingest` after all changes that were begun earlier, and wait for it."""
         store = self._store
         assert isinstance(store, RocksStateStore), "only RocksDB has table files"
         self.changes += 1
-        self._submit(lambda: store.ingest(path, cleared)).result()
+        self._submit(lambda: store.ingest(path, cleared, samples)).result()
 
-    def compact(self, low: bytes, high: bytes) -> None:
-        self._submit(lambda: self._store.compact(low, high))
+    def dead_bytes(self) -> int:
+        return self._store.dead_bytes()
+
+    def reclaim_soon(self) -> None:
+        self._store.reclaim_soon()
 
     def flush(self) -> None:
         self._submit(self._store.flush).result()

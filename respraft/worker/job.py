@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_batches import Step
 from respraft.storage.state_copy import CopyStateStore
@@ -32,7 +33,7 @@ class Finished:
     result: Any
     has_table_file: bool
     cleared: list[tuple[bytes, bytes]]
-    to_compact: list[tuple[bytes, bytes]]
+    samples: list[Sample]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,4 +73,4 @@ def _run(channel: Channel) -> Finished:
     result = request.job(copy)
     if request.table_file is None:
         return Finished(result, False, [], [])
-    return Finished(result, copy.save(request.table_file), copy.cleared, copy.to_compact)
+    return Finished(result, copy.save(request.table_file), copy.cleared, copy.samples())

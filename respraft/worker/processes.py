@@ -213,9 +213,7 @@ class _ProcessTask(Generic[Result]):
         assert self._finished is not None, "the state is DONE"
         store = self.checkpoint.store
         if self._finished.has_table_file:
-            store.ingest(self.checkpoint.table_file, self._finished.cleared)
-        for low, high in self._finished.to_compact:
-            store.compact(low, high)
+            store.ingest(self.checkpoint.table_file, self._finished.cleared, self._finished.samples)
 
     def close(self) -> None:
         with self._lock:

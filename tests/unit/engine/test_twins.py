@@ -128,6 +128,7 @@ class Twin:
         machine.read([(database, draw_read(rng)) for _ in range(rng.randint(1, 4))], time_ms, time_ms)
         if rng.random() < 0.2:
             machine.begin_flush()
+            machine.age_cache()
         while self.thread.tasks and rng.random() < 0.5:
             self.thread.step()
         if rng.random() < 0.1:

@@ -114,24 +114,33 @@ def test_an_emptied_database_hides_what_is_on_its_way_and_below() -> None:
     assert read(layered.after_a_crash(), "KEYS *") == [b"e"]
 
 
-def test_the_space_of_a_large_deleted_collection_becomes_free() -> None:
-    class Compacting(MemoryStateStore):
-        compacted = 0
+def test_a_large_deleted_collection_is_deleted_as_one_range() -> None:
+    class Counting(MemoryStateStore):
+        ranges = 0
 
-        def compact(self, low: bytes, high: bytes) -> None:
-            assert not list(self.keys(low, high)), "the rows are deleted first"
-            self.compacted += 1
+        def write_down(self, step: Step) -> None:
+            self.ranges += len(step.cleared)
+            super().write_down(step)
 
-    below = Compacting()
+    below = Counting()
     layered = Layered(below=below)
     pieces = "x" * 4096 * (RANGE_ROWS_MIN + 1)
     layered.run(f"SET large {pieces}", "APPEND large x", "SET small x")
     layered.machine.flush()
     layered.run("DEL large small")
     layered.machine.flush()
-    while layered.thread.tasks:
-        layered.thread.step()
-    assert below.compacted == 1
+    assert below.ranges == 1 and not list(below.keys(b"e", b"f"))
+
+
+def test_keys_that_come_and_go_do_not_fill_the_read_cache_but_an_idle_one_stays() -> None:
+    layered, sizes = Layered(), []
+    for number in range(100):
+        layered.read("EXISTS " + " ".join(f"{number}:{each}" for each in range(200)))
+        layered.machine.age_cache()
+        sizes.append(layered.machine._keyspace.read_bytes)
+    assert max(sizes) < 20 * 200 * RECORD_BYTES and layered.machine.evicted_bytes == 0
+    layered.machine.age_cache()
+    assert layered.machine._keyspace.read_bytes == sizes[-1]
 
 
 def test_a_crash_finds_whole_runs_in_their_order() -> None:

@@ -5,7 +5,6 @@ import os
 import random
 import re
 import struct
-import time
 import zlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -30,6 +29,7 @@ from respraft.testing import (
     entry,
     random_writes_have_the_same_result_as_in_a_list,
 )
+from tests.integration.eventually import eventually
 from tests.unit.storage.log_samples import CLUSTER, NODE, DirectoryHome, DiskHome, MemoryHome
 
 
@@ -172,23 +172,27 @@ def test_a_directory_of_format_2_can_be_opened(tmp_path: Path) -> None:
     log.close()
 
 
-def test_the_space_of_removed_entries_becomes_free(tmp_path: Path) -> None:
-    """Of 200 MB in tables and write-ahead logs, 5 MB remain. Appends continue meanwhile."""
+@pytest.mark.parametrize("restart", ["never", "before", "after"])
+@pytest.mark.parametrize("large", [3, 36])
+def test_the_space_of_removed_entries_becomes_free(tmp_path: Path, large: int, restart: str) -> None:
+    """A few large entries go, from the write-ahead log or also from tables. Many small ones remain."""
     log = open_log(tmp_path, NODE, CLUSTER)
-    payload, index = os.urandom(1 << 20), 0
-    for _ in range(200):
-        index += 1
+    payload, last = os.urandom(1 << 20), large + 1000
+    for index in range(1, large + 1):
         log.append(HardState(1, 0, index - 1), [entry(index, 1, payload)])
-    assert size_of(tmp_path) > 200 << 20
-    log.append(HardState(1, 0, index), [], first_index=index - 4)
-    deadline = time.monotonic() + 120
-    while size_of(tmp_path) > 100 << 20 and time.monotonic() < deadline:
-        index += 1
-        log.append(HardState(1, 0, index - 1), [entry(index)])
+    log.append(HardState(1, 0, large), [entry(index) for index in range(large + 1, last + 1)])
+    assert size_of(tmp_path) > large << 20
+    if restart == "before":
+        log.close()
+        log = open_log(tmp_path, NODE, CLUSTER)
+    log.append(HardState(1, 0, last), [], first_index=large + 1)
+    if restart == "after":
+        log.close()
+        log = open_log(tmp_path, NODE, CLUSTER)
+    eventually(lambda: size_of(tmp_path) < 1 << 20, 120)
     log.close()
-    assert size_of(tmp_path) < 10 << 20
     log = open_log(tmp_path, NODE, CLUSTER)
-    assert (log.first_index(), log.last_index()) == (196, index)
+    assert (log.first_index(), log.last_index()) == (large + 1, last)
     log.close()
 
 

@@ -4,9 +4,7 @@ import random
 import re
 import shutil
 import threading
-import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -150,54 +148,6 @@ def test_an_iteration_in_reverse_may_end_early(disk: Disk) -> None:
     disk.store.write({b"%03d" % number: b"v" for number in range(200)})
     keys = disk.store.keys(b"050", b"150", reverse=True)
     assert [next(keys) for _ in range(3)] == [b"149", b"148", b"147"]
-
-
-def test_compacting_a_range_keeps_the_rows_in_it_and_around_it(disk: Disk) -> None:
-    disk.store.write({b"%03d" % number: b"v" for number in range(200)})
-    disk.store.flush()
-    disk.store.write({b"100": b"new"}, [(b"050", b"150")])
-    disk.store.compact(b"050", b"150")
-    disk.store.write({b"101": b"newer"})
-    expected = {b"%03d" % number: b"v" for number in range(200) if not 50 <= number < 150}
-    assert everything(disk.reopen()) == expected | {b"100": b"new", b"101": b"newer"}
-
-
-def test_compacting_a_deleted_range_gives_its_space_back(tmp_path: Path) -> None:
-    store = RocksStateStore(tmp_path, write_buffer_bytes=64 << 20, block_cache_bytes=1 << 20)
-    rng = random.Random(0)
-    store.write({b"%05d" % number: rng.randbytes(1000) for number in range(5000)})
-    store.flush()
-    store.write({}, [(b"00100", b"04900")])
-    store.flush()
-    assert size_of_tables(tmp_path) > 5_000_000
-    store.compact(b"00100", b"04900")
-    deadline = time.monotonic() + 60
-    while size_of_tables(tmp_path) > 300_000:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-    store.close()
-
-
-def test_a_store_can_be_closed_during_a_compaction(tmp_path: Path) -> None:
-    store = RocksStateStore(tmp_path, write_buffer_bytes=64 << 20, block_cache_bytes=1 << 20)
-    rng = random.Random(0)
-    for _ in range(4):
-        store.write({b"%05d" % number: rng.randbytes(1000) for number in range(10_000)})
-        store.flush()
-    store.write({b"last": b"1"}, [(b"00100", b"09900")])
-    store.compact(b"00100", b"09900")
-    store.close()
-    store = RocksStateStore(tmp_path, write_buffer_bytes=64 << 20, block_cache_bytes=1 << 20)
-    assert len(list(store.keys(LOW, HIGH))) == 201
-    store.close()
-
-
-def size_of_tables(path: Path) -> int:
-    size = 0
-    for file in path.glob("*.sst"):
-        with suppress(FileNotFoundError):  # A compaction deletes files meanwhile.
-            size += file.stat().st_size
-    return size
 
 
 def test_an_iteration_shows_no_later_writes(disk: Disk) -> None:

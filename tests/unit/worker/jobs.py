@@ -29,7 +29,10 @@ def change(puts, cleared, store):
 def drop(low, high, store):
     """Delete a range as the keyspace deletes a large collection."""
     store.write_down(step({}, [(low, high)]))
-    store.compact(low, high)
+
+
+def delete(keys, store):
+    store.write_down(step(dict.fromkeys(keys)))
 
 
 def echo(value, _store):

@@ -121,14 +121,15 @@ def test_a_full_disk_fails_only_the_task(processes, data_dir, store, caplog, clo
     assert rows_of(store) == {b"b": b""}
 
 
-def test_a_dropped_collection_frees_its_space(processes, store, tmp_path, closed_later):
+@pytest.mark.parametrize("job", [partial(jobs.drop, b"e", b"f"), partial(jobs.delete, [b"e0", b"e1"])])
+def test_rows_that_a_worker_deletes_free_their_space(processes, store, tmp_path, closed_later, job):
     def size():
         with contextlib.suppress(FileNotFoundError):  # A compaction has deleted a file.
             return sum(path.stat().st_size for path in tmp_path.glob("state/*.sst"))
         return MIB
 
     store.write_down(step({b"e%d" % number: random.Random(number).randbytes(MIB) for number in range(2)}))
-    task = closed_later(processes.start_write(store, partial(jobs.drop, b"e", b"f")))
+    task = closed_later(processes.start_write(store, job))
     assert end_of(task) is TaskState.DONE and size() >= MIB
     task.install()
     eventually(lambda: size() < MIB)

@@ -1,0 +1,104 @@
+"""Decides which ranges of the state are worth a compaction. No I/O.
+
+The files of RocksDB's last level divide the keys into *regions*. A compaction rewrites whole regions, and all
+files of the first levels besides. That is its *cost*. It is worth it if the dead rows (`dead_rows.py`) are a
+certain part of the cost. So the work follows what is deleted, however much stays.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from respraft.storage.dead_rows import Span
+
+IN_THE_WAY_BYTES: Final = 1 << 10
+"""A deleted row that iterations have to pass over counts as so many dead bytes."""
+
+DEAD_BYTES_MIN: Final = 256 << 10
+"""Less is never worth a compaction."""
+
+
+class TableFile(NamedTuple):
+    """A file of RocksDB, with the rows low <= key <= high."""
+
+    level: int
+    low: bytes
+    high: bytes
+    size: int
+
+
+class Plan(NamedTuple):
+    """Compactions that are worth their cost."""
+
+    ranges: list[Span]
+    """In order, each with the dead rows that it frees."""
+    rest: list[Span]
+    cost: float
+    """About how many bytes are read."""
+
+
+def weight(spans: Iterable[Span]) -> float:
+    """Return what it is worth to be rid of dead rows, in bytes."""
+    return sum(span.size + IN_THE_WAY_BYTES * span.in_the_way for span in spans)
+
+
+class Regions:
+    """The regions of the files that RocksDB has at one moment."""
+
+    def __init__(self, files: Sequence[TableFile]) -> None:
+        levels = sorted({file.level for file in files} - {0})
+        self._starts = [b"", *sorted(file.low for file in files if levels and file.level == levels[-1])[1:]]
+        self._sizes = [1.0] * len(self._starts)
+        for file in files:
+            touched = self._touched(file.low, file.high)
+            for region in touched:
+                self._sizes[region] += file.size / len(touched)
+        self._first_levels = sum(file.size for file in files if file.level in (0, *levels[:1]))
+
+    def gather(self, spans: Iterable[Span]) -> dict[int, Span]:
+        """Return the dead rows by region. A span is divided among its regions by their sizes."""
+        alike: dict[range, Span] = {}
+        for span in spans:
+            touched = self._touched(span.low, span.high)
+            alike[touched] = _joined(alike.get(touched), span)
+        found: dict[int, Span] = {}
+        for touched, span in alike.items():
+            total = sum(self._sizes[touched.start : touched.stop])
+            for region in touched:
+                share = self._sizes[region] / total
+                high = span.high if region == touched[-1] else _before(self._starts[region + 1])
+                low = max(span.low, self._starts[region])
+                part = Span(low, max(low, high), span.size * share, span.in_the_way * share)
+                found[region] = _joined(found.get(region), part)
+        return found
+
+    def plan(self, spans: Iterable[Span], cost_per_byte: int) -> Plan | None:
+        """Return the compactions that cost at most so many bytes for a dead one; None: there are none."""
+        ranges: list[Span] = []
+        rest: list[Span] = []
+        cost, previous = float(self._first_levels), None
+        for region, span in sorted(self.gather(spans).items()):
+            if weight([span]) * cost_per_byte < self._sizes[region]:
+                rest.append(span)
+                continue
+            ranges.append(_joined(ranges.pop() if previous == region - 1 else None, span))
+            cost, previous = cost + self._sizes[region], region
+        cost = min(cost, sum(self._sizes))
+        return (
+            Plan(ranges, rest, cost) if weight(ranges) >= max(DEAD_BYTES_MIN, cost / cost_per_byte) else None
+        )
+
+    def _touched(self, low: bytes, high: bytes) -> range:
+        return range(bisect_right(self._starts, low) - 1, bisect_right(self._starts, high))
+
+
+def _joined(first: Span | None, second: Span) -> Span:
+    if first is None:
+        return second
+    low, high = min(first.low, second.low), max(first.high, second.high)
+    return Span(low, high, first.size + second.size, first.in_the_way + second.in_the_way)
+
+
+def _before(key: bytes) -> bytes:
+    """Return a key that is just below another one, which is not empty."""
+    return key[:-1] + (bytes((key[-1] - 1,)) + b"\xff" * 16 if key[-1] else b"")

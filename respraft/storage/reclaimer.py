@@ -1,0 +1,283 @@
+"""Compacts the state where it has many dead rows, so that their space comes back and reads skip nothing.
+
+RocksDB compacts only when enough new files have gathered. An idle node would keep its dead rows for ever.
+
+    a change ──> `Survey`, `weigh_ranges` ──> `note` ──> the file `DEAD_ROWS_FILE`
+                                                 └──> on the thread: `Regions.plan`, then the compactions
+
+The file lets a node continue after a restart, and travels with a snapshot. It is not synced, because only
+disk space depends on it. A state without it is compacted once if it has any deletion.
+
+rocksdict releases the GIL during a compaction. But a compaction begins with a flush of the memtable if that
+has a row of its range, and it must not flush a part of a step (`state.py`). So it begins between two steps,
+and with such a row in the memtable. When the memtable is empty, the compaction is past its flush, and the
+next step may be written.
+"""
+
+import contextlib
+import logging
+import shutil
+import threading
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from pathlib import Path
+from typing import Any, Final, cast
+
+import msgspec
+from rocksdict import Rdict, ReadOptions, WriteOptions
+
+from respraft.storage.dead_rows import ROW_BYTES, Sample, Span, spans_of
+from respraft.storage.reclaim_plan import Plan, Regions, TableFile, weight
+from respraft.storage.rocksdb import compact
+from respraft.storage.state_batches import PUTS_AT_ONCE, give_way
+from respraft.storage.state_interface import END
+
+DEAD_ROWS_FILE: Final = "dead-rows"
+
+COST_PER_BYTE: Final = 4
+"""A compaction may rewrite so many bytes for each dead one."""
+
+SPARE_COST_PER_BYTE: Final = 64
+SPARE_COST_MAX: Final = 1 << 30
+SPARE_EVERY_S: Final = 1200.0
+SPARE_IN_A_ROW: Final = 3
+"""Now and then, a small compaction may cost more: when the dead rows have not grown much for `SETTLED_S`."""
+
+SETTLED_S: Final = 3.0
+
+REST: Final = 19
+REST_S_MIN: Final = 10.0
+REST_S_MAX: Final = 30.0
+"""After a compaction, a busy node rests for this multiple of its duration, within these limits."""
+
+LOOK_S: Final = 0.5
+"""How often the thread looks for work."""
+
+FLUSHED_FILES_MAX: Final = 20
+"""With so many files in level 0, RocksDB is behind with its own compactions, and delays flushes."""
+
+FREE_BYTES_MIN: Final = 16 << 20
+"""Disk space that a compaction leaves free. If it filled the disk, RocksDB would refuse writes."""
+
+RUN_VERSIONS: Final = 16
+"""So many deletions and dead rows in a row are in the way of iterations."""
+
+WEIGHED_ROWS_MAX: Final = 20_000
+WEIGHED_BYTES_MAX: Final = 8 << 20
+"""So much of the ranges that a change deletes is read. Larger ranges count as all files that they touch."""
+
+_MEMTABLE_ROWS: Final = "rocksdb.num-entries-active-mem-table"
+
+_log: Final = logging.getLogger("respraft.storage")
+
+
+class Reclaimer:
+    """Any thread may call its methods."""
+
+    def __init__(self, database: Rdict, path: Path, write_options: WriteOptions) -> None:
+        """Load what is known about the database in `path`. Nothing is compacted before `start`."""
+        self.flushing: Final = threading.RLock()
+        """Held during each flush, and from the first piece of a step to its flush."""
+        self.writing: Final = threading.Lock()
+        """Held during each write that is not a part of a step."""
+        self._database = database
+        self._path = path
+        self._write_options = write_options
+        self._lock = threading.Lock()  # For the two lists.
+        self._saving = threading.Lock()
+        self._waiting = self._load()
+        self._compacting: list[Span] = []
+        self._grown_s = self._rested_s = time.monotonic()
+        self._spare_s = self._grown_s - SPARE_EVERY_S * SPARE_IN_A_ROW  # Each spare compaction adds its time.
+        self._stopped = threading.Event()
+        self._threads = ThreadPoolExecutor(1, thread_name_prefix="respraft-state-compaction")
+        self._looker = threading.Thread(target=self._run, name="respraft-reclaim", daemon=True)
+
+    def start(self) -> None:
+        """Compact in the background from now on."""
+        self._looker.start()
+
+    def end_rest(self) -> None:
+        """Let the next compaction begin without a rest."""
+        self._rested_s = 0.0
+
+    def stop(self) -> None:
+        """Begin no further compaction."""
+        self._stopped.set()
+
+    def close(self) -> None:
+        """Cancel a running compaction. Afterwards the database can only be closed."""
+        self.stop()
+        self._database.cancel_all_background(False)  # To wait here would hold the GIL.
+        if self._looker.is_alive():
+            self._looker.join()
+        self._threads.shutdown()
+
+    @property
+    def dead_bytes(self) -> int:
+        """About how large the dead rows are, before compression."""
+        return int(sum(span.size for span in self._spans()))
+
+    def weigh_ranges(self, ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
+        """Return the rows of ranges that are about to be deleted."""
+        spans: list[Span] = []
+        rows = size = 0
+        for low, high in ranges:
+            options = _bounded(WEIGHED_ROWS_MAX)
+            options.set_iterate_upper_bound(high)
+            place, before = self._database.iter(options), size
+            place.seek(low)
+            while place.valid() and rows < WEIGHED_ROWS_MAX and size < WEIGHED_BYTES_MAX:
+                rows, size = rows + 1, size + len(place.key()) + len(place.value()) + ROW_BYTES
+                place.next()
+                if rows % (4 * PUTS_AT_ONCE) == 0:
+                    give_way()
+            found = size - before
+            if place.valid() or _has_given_up(place):
+                touched = [file.size for file in self._files() if file.low < high and low <= file.high]
+                found = max(found, sum(touched))
+            if found:
+                spans.append(Span(low, high, found))
+        return spans
+
+    def note(self, samples: Sequence[Sample], ranges: list[Span]) -> None:
+        """Note the dead rows of a change that was written."""
+        spans = spans_of(samples, self._begins_run) + ranges
+        if not spans:
+            return
+        regions = Regions(self._files())
+        with self._lock:
+            if weight(spans) > weight(self._waiting) / 10:
+                self._grown_s = time.monotonic()
+            self._waiting = list(regions.gather(self._waiting + spans).values())
+        self._save()
+
+    @contextlib.contextmanager
+    def copied_to(self, checkpoint: Path) -> Iterator[None]:
+        """Give a checkpoint that is made meanwhile its `DEAD_ROWS_FILE`."""
+        spans = self._spans()  # Before, because a compaction may end after the checkpoint.
+        yield
+        _save(checkpoint, spans)
+
+    def reclaim(self, now_s: float) -> bool:
+        """Make the compactions that are due at a monotonic time. Return whether there were any."""
+        plan = self._take_plan(now_s)
+        if plan is None:
+            return False
+        begin_s = time.monotonic()
+        try:
+            for span in plan.ranges:
+                compaction = self._begin(span.low, span.high)
+                if compaction is not None:
+                    compaction.result()
+                if self._stopped.is_set():
+                    return True
+                with self._lock:
+                    self._compacting = self._compacting[1:]
+        finally:
+            with self._lock:
+                self._waiting, self._compacting = self._waiting + self._compacting, []
+        self._save()
+        took_s = time.monotonic() - begin_s
+        self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
+        return True
+
+    def _spans(self) -> list[Span]:
+        with self._lock:
+            return self._waiting + self._compacting
+
+    def _save(self) -> None:
+        with self._saving:
+            _save(self._path, self._spans())
+
+    def _run(self) -> None:
+        wait_s = LOOK_S
+        while not self._stopped.wait(wait_s):
+            try:
+                self.reclaim(time.monotonic())
+                wait_s = LOOK_S
+            except Exception as error:  # If the disk has failed, the next write fails as well.
+                _log.warning("cannot free the disk space of deleted rows in %s: %s", self._path, error)
+                wait_s = REST_S_MAX
+
+    def _take_plan(self, now_s: float) -> Plan | None:
+        settled = now_s >= self._grown_s + SETTLED_S
+        if not self._waiting or now_s < self._rested_s:
+            return None
+        files, free = self._files(), shutil.disk_usage(self._path).free
+        if sum(file.level == 0 for file in files) >= FLUSHED_FILES_MAX:
+            return None
+        regions = Regions(files)
+        with self._lock:
+            plan, spare_s = regions.plan(self._waiting, COST_PER_BYTE), self._spare_s
+            if plan is None and settled and now_s >= spare_s + SPARE_EVERY_S:
+                plan = regions.plan(self._waiting, SPARE_COST_PER_BYTE)
+                plan = plan if plan is not None and plan.cost <= SPARE_COST_MAX else None
+                spare_s = max(spare_s, now_s - SPARE_EVERY_S * SPARE_IN_A_ROW) + SPARE_EVERY_S
+            if plan is None or free < FREE_BYTES_MIN + _space_needed(plan):
+                return None
+            self._waiting, self._compacting, self._spare_s = plan.rest, plan.ranges, spare_s
+        return plan
+
+    def _begin(self, low: bytes, high: bytes) -> Future[None] | None:
+        """Begin a compaction, and wait until it is past its flush. None: `stop` was called."""
+        database = self._database
+        with self.flushing, self.writing:
+            if self._stopped.is_set():
+                return None
+            absent = low + b"\0"
+            while database.get(absent) is not None:
+                absent += b"\0"
+            database.delete(absent, self._write_options)
+            compaction = self._threads.submit(compact, database, low, max(high, absent))
+            while not compaction.done() and database.property_int_value(_MEMTABLE_ROWS):
+                wait([compaction], 0.001)
+        return compaction
+
+    def _begins_run(self, key: bytes) -> bool:
+        place = self._database.iter(_bounded(RUN_VERSIONS))
+        place.seek(key)
+        return _has_given_up(place)
+
+    def _files(self) -> list[TableFile]:
+        return [
+            TableFile(file["level"], file["start_key"] or b"", file["end_key"] or b"", file["size"])
+            for file in self._database.live_files()
+        ]
+
+    def _load(self) -> list[Span]:
+        try:
+            return msgspec.msgpack.decode((self._path / DEAD_ROWS_FILE).read_bytes(), type=list[Span])
+        except (OSError, msgspec.DecodeError):
+            files = self._database.live_files()
+            has_deletions = any(file["num_deletions"] for file in files)
+            return [Span(b"", END, sum(file["size"] for file in files))] if has_deletions else []
+
+
+def _save(directory: Path, spans: list[Span]) -> None:
+    new = directory / f"{DEAD_ROWS_FILE}.new"
+    with contextlib.suppress(OSError):
+        new.write_bytes(msgspec.msgpack.encode(spans))
+        new.replace(directory / DEAD_ROWS_FILE)
+
+
+def _space_needed(plan: Plan) -> float:
+    """Return about how much a compaction writes before it deletes its input: the live rows of one job."""
+    return min(max(0, plan.cost - sum(span.size for span in plan.ranges)), SPARE_COST_MAX)
+
+
+def _bounded(skipped_max: int) -> ReadOptions:
+    """Return options for an iterator that gives up when a step passes over so many dead rows."""
+    options = ReadOptions()
+    cast(Any, options).fill_cache(False)  # The type stubs lack the argument.
+    options.set_max_skippable_internal_keys(skipped_max)
+    return options
+
+
+def _has_given_up(place: Any) -> bool:
+    try:
+        place.status()
+    except Exception:
+        return True
+    return False
