@@ -505,7 +505,7 @@ class RaftConfig:
 
     keep_bytes: int = limit(8 * MIB, 0, 64 * GIB)
     """Size of the applied log that compaction keeps, so that a node that was away for a moment needs no
-    snapshot.
+    snapshot. While all members are connected, a log above 1 MiB keeps only the last 10 to 30 seconds.
     """
 
     keep_entries: int = limit(10_000, 0, 1_000_000_000)

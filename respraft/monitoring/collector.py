@@ -183,6 +183,7 @@ class Collector:
         data_dir = server.config.node.data_dir
         metrics.DISK_BYTES_RAFT.set(size_of(data_dir / "raft"))
         metrics.DISK_BYTES_STATE.set(size_of(data_dir / "state"))
+        metrics.DISK_DEAD_BYTES.set(self._server.node.dead_bytes)
         metrics.DISK_FREE_BYTES.set(free_bytes_of(data_dir))
         states = server.node.states.counters
         self._raise(metrics.SNAPSHOTS_SENT, states.sent)

@@ -20,7 +20,7 @@ import random
 import secrets
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, Generic, NoReturn, TypeVar
 
 from respraft.config import SECRETS_MAX, Config
@@ -28,6 +28,7 @@ from respraft.config.secrets import SecretFile
 from respraft.net.tls import Certificates
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
+from respraft.node.housekeeping import Housekeeping
 from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
@@ -47,7 +48,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.replica.conf_change import Action
 from respraft.replica.message import BusMessage
 from respraft.replica.state_machine import Effect, Machine
-from respraft.replica.status import ReplicaMessage
+from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
@@ -60,6 +61,9 @@ from respraft.storage.state_thread import ThreadedStateStore
 
 WATCH_S: Final = 0.2
 """How often metrics are collected and changes are logged."""
+
+SILENT_TICKS: Final = 300
+"""A follower that has not answered for so long is away, although it is connected."""
 
 REFUSED_REPEAT_S: Final = 30.0
 """How often a node that the cluster refuses logs the reason, so that it is near the end of the log."""
@@ -112,6 +116,10 @@ class ConsensusNode(Generic[M]):
         """Called every `WATCH_S`. It must take the samples of replica and driver, or they are dropped."""
         self.arithmetic = 0
         """`Identity.arithmetic`. Set it before `listen`."""
+        self.flushes_in_time = False
+        """Whether to flush soon after any write. It suits a state machine that flushes only its changes."""
+        self.age_caches: Callable[[], None] | None = None
+        """Called every few seconds."""
         self.failure: BaseException | None = None
         """The error that has stopped the node."""
         self._failed = failed
@@ -120,6 +128,7 @@ class ConsensusNode(Generic[M]):
         self._watching: asyncio.Task[None] | None = None
         self._closing: asyncio.Task[None] | None = None  # Closes a node that has failed.
         self._announcer = StatusLog(config, clock=time.monotonic)
+        self._housekeeping = Housekeeping(config.raft.keep_bytes, time.monotonic())
         self._secret_file = SecretFile("cluster.secret_file", config.cluster.secret_file, SECRETS_MAX)
         with contextlib.ExitStack() as opened:
             check_copy(config.node.data_dir)
@@ -238,6 +247,11 @@ class ConsensusNode(Generic[M]):
     def node_id(self) -> NodeId:
         """This node's id in its cluster, or NOBODY if it has none yet."""
         return self.replica.identity.node_id
+
+    @property
+    def dead_bytes(self) -> int:
+        """See `StateStore.dead_bytes`."""
+        return self._store.dead_bytes()
 
     @property
     def cluster_id(self) -> str:
@@ -362,6 +376,7 @@ class ConsensusNode(Generic[M]):
         except BaseException:
             store.close()
             raise
+        store.reclaimer.start()
         return ThreadedStateStore(store)
 
     def _new_network(self) -> PeerNetwork[ReplicaMessage]:
@@ -446,6 +461,27 @@ class ConsensusNode(Generic[M]):
         await self.network.close()
         await self.states.close()
 
+    def _keep_house(self, status: ReplicaStatus, connected: Collection[NodeId]) -> None:
+        housekeeping, snapshots, now_s = self._housekeeping, self.replica.snapshots, time.monotonic()
+        if self.failure is not None or status.state_is_wrong:
+            return
+        applied = status.applied_index
+        if housekeeping.flush_is_due(applied, status.durable.index, now_s) and self.flushes_in_time:
+            self.driver.wake()
+            snapshots.want_flush(compact_all=False)
+        if housekeeping.is_quiet(now_s):
+            self._store.reclaim_soon()
+        if housekeeping.aging_is_due(now_s) and self.age_caches is not None:
+            self.age_caches()
+        raft = status.raft
+        members = {member.id for member in raft.configuration.members} if raft.configuration else set()
+        silent = {peer.id for peer in raft.peers if peer.heard_ticks_ago > SILENT_TICKS}
+        all_there = members <= {self.node_id, *connected} - silent
+        log_bytes = self.log_store.status().size_bytes
+        if index := housekeeping.unneeded_index(applied, log_bytes, now_s, all_there=all_there):
+            self.driver.wake()
+            snapshots.drop_margin(index)
+
     async def _watch(self) -> None:
         """Collect metrics, and log changes of leader and members."""
         while True:
@@ -459,7 +495,9 @@ class ConsensusNode(Generic[M]):
             if secret is not None:
                 self.network.secret = secret.encode()
             connected = [peer.peer for peer in self.network.status().values() if peer.connected]
-            self._announcer.log_changes(self.replica.status(), connected)
+            status = self.replica.status()
+            self._announcer.log_changes(status, connected)
+            self._keep_house(status, connected)
 
 
 def _identity_of(peer: Introduction) -> PeerIdentity:

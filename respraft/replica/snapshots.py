@@ -87,6 +87,11 @@ class Snapshots:
             self._flushing = self._applied_point()
         return flush
 
+    def drop_margin(self, index: Index) -> None:
+        """Compact the log up to an entry, as far as the state on disk has it and no peer needs it."""
+        if not self.state_is_wrong:
+            self._compact_log(min(index, self.durable.index), margin=False)
+
     def applied(self, entries: Sequence[Entry]) -> None:
         """Note that these entries have been applied."""
         self._compaction.applied(entries)
@@ -145,10 +150,10 @@ class Snapshots:
     def _applied_point(self) -> SnapshotPoint:
         return SnapshotPoint(self._applier.index, self._applier.term, self._applier.log_time_ms)
 
-    def _compact_log(self, flushed_index: Index) -> None:
+    def _compact_log(self, flushed_index: Index, *, margin: bool = True) -> None:
         core = self._core
         index = self._compaction.compactable_index(
-            flushed_index, core.needed_by_peers(), margin=not self._compact_all
+            flushed_index, core.needed_by_peers(), margin=margin and not self._compact_all
         )
         if index > core.log.base.index:
             core.compact_to(index)

@@ -120,6 +120,8 @@ class Server:
         if keyspace is not None:
             self._connect_keyspace(keyspace)
         node.give = self._give
+        node.flushes_in_time = True
+        node.age_caches = node.machine.age_cache
         loop.call_later(TICK_S, self._tick)
 
     def _create_pubsub(self) -> None:

@@ -236,11 +236,12 @@ def test_an_operator_compacts_the_log_and_sees_what_is_kept(cluster: Cluster) ->
         after = client.info("raft")
         (state,) = client.execute_command("RAFT.SNAPSHOT LIST")
     assert before["raft_log_entries"] > 5
-    assert after["raft_snapshots_created"] == before["raft_snapshots_created"] + flushes
+    assert after["raft_snapshots_created"] >= before["raft_snapshots_created"] + flushes
     assert state["index"] == after["raft_snapshot_last_idx"] >= before["raft_last_applied_index"]
     assert (state["id"], state["term"], state["sent_to"]) == (1, after["raft_snapshot_last_term"], [])
     assert state["size"] == after["raft_snapshot_size"] > 0
-    assert f"respraft_state_flush_seconds_count {flushes}.0" in cluster.http(leader, "/metrics")[1]
+    counted = cluster.http(leader, "/metrics")[1].partition("\nrespraft_state_flush_seconds_count ")[2]
+    assert float(counted.split()[0]) >= flushes, "the node also flushes by itself"
     follower = cluster.followers()[0]
     cluster.kill(follower)
     has = cluster.status(leader)["last_index"]

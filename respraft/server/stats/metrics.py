@@ -365,6 +365,12 @@ DISK_BYTES: Final = Gauge(
     ["part"],  # raft | state
     registry=REGISTRY,
 )
+DISK_DEAD_BYTES: Final = Gauge(
+    "respraft_disk_dead_bytes",
+    "Estimated size of deleted and overwritten data that the state's files still have, before compression. "
+    "The node frees it by itself.",
+    registry=REGISTRY,
+)
 DISK_FREE_BYTES: Final = Gauge(
     "respraft_disk_free_bytes",
     "Free space on the disk of the data directory. Below storage.free_bytes_min, the cluster refuses "
