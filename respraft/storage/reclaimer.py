@@ -16,6 +16,7 @@ next step may be written.
 
 import contextlib
 import logging
+import math
 import shutil
 import threading
 import time
@@ -36,7 +37,8 @@ from respraft.storage.state_interface import END
 DEAD_ROWS_FILE: Final = "dead-rows"
 
 COST_PER_BYTE: Final = 4
-"""A compaction may rewrite so many bytes for each dead one."""
+IDLE_COST_PER_BYTE: Final = 10
+"""A compaction may rewrite so many bytes for each dead one, on a busy node and on an idle one."""
 
 SPARE_COST_PER_BYTE: Final = 64
 SPARE_COST_MAX: Final = 1 << 30
@@ -88,8 +90,10 @@ class Reclaimer:
         self._saving = threading.Lock()
         self._waiting = self._load()
         self._compacting: list[Span] = []
-        self._grown_s = self._rested_s = time.monotonic()
+        self._grown_s = time.monotonic()
+        self._rested_s = -math.inf
         self._spare_s = self._grown_s - SPARE_EVERY_S * SPARE_IN_A_ROW  # Each spare compaction adds its time.
+        self._is_idle = False
         self._stopped = threading.Event()
         self._threads = ThreadPoolExecutor(1, thread_name_prefix="respraft-state-compaction")
         self._looker = threading.Thread(target=self._run, name="respraft-reclaim", daemon=True)
@@ -98,9 +102,9 @@ class Reclaimer:
         """Compact in the background from now on."""
         self._looker.start()
 
-    def end_rest(self) -> None:
-        """Let the next compaction begin without a rest."""
-        self._rested_s = 0.0
+    def note_idle(self) -> None:
+        """Note that the node is idle, until the next change."""
+        self._is_idle = True
 
     def stop(self) -> None:
         """Begin no further compaction."""
@@ -143,6 +147,7 @@ class Reclaimer:
 
     def note(self, samples: Sequence[Sample], ranges: list[Span]) -> None:
         """Note the dead rows of a change that was written."""
+        self._is_idle = False
         spans = spans_of(samples, self._begins_run) + ranges
         if not spans:
             return
@@ -203,14 +208,15 @@ class Reclaimer:
 
     def _take_plan(self, now_s: float) -> Plan | None:
         settled = now_s >= self._grown_s + SETTLED_S
-        if not self._waiting or now_s < self._rested_s:
+        if not self._waiting or (now_s < self._rested_s and not self._is_idle):
             return None
         files, free = self._files(), shutil.disk_usage(self._path).free
         if sum(file.level == 0 for file in files) >= FLUSHED_FILES_MAX:
             return None
         regions = Regions(files)
         with self._lock:
-            plan, spare_s = regions.plan(self._waiting, COST_PER_BYTE), self._spare_s
+            plan = regions.plan(self._waiting, IDLE_COST_PER_BYTE if self._is_idle else COST_PER_BYTE)
+            spare_s = self._spare_s
             if plan is None and settled and now_s >= spare_s + SPARE_EVERY_S:
                 plan = regions.plan(self._waiting, SPARE_COST_PER_BYTE)
                 plan = plan if plan is not None and plan.cost <= SPARE_COST_MAX else None

@@ -284,7 +284,7 @@ class RocksStateStore(StateStore):
         return self.reclaimer.dead_bytes
 
     def reclaim_soon(self) -> None:
-        self.reclaimer.end_rest()
+        self.reclaimer.note_idle()
 
     def flush(self) -> None:
         try:

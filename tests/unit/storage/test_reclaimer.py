@@ -101,6 +101,15 @@ def test_a_small_part_is_reclaimed_a_few_times_only(store: RocksStateStore) -> N
     assert done == [True] * SPARE_IN_A_ROW + [False]
 
 
+def test_an_idle_store_reclaims_a_smaller_part(store: RocksStateStore) -> None:
+    change(store, rows(b"a", 30, 100_000))
+    change(store, dict.fromkeys(rows(b"a", 5, 0)))
+    now_s = time.monotonic()
+    assert not store.reclaimer.reclaim(now_s - 60)
+    store.reclaim_soon()
+    assert store.reclaimer.reclaim(now_s - 60)
+
+
 def test_a_busy_store_rests_between_compactions(store: RocksStateStore) -> None:
     for seed in range(2):
         change(store, rows(b"a", 4, 100_000, seed))
