@@ -51,6 +51,10 @@ EXPIRED_KEYS_BESIDES: Final = 20
 """Expired keys that an entry with commands removes at most, plus two for each command. So expired keys
 become fewer under every load, and the store keeps up."""
 
+AGED_SHARE: Final = 16
+AGED_BYTES_MAX: Final = 1 << 20
+"""`age_cache` evicts this part of the row cache, and at most so many bytes: a few milliseconds of work."""
+
 Replay: TypeAlias = Callable[[Keyspace, int, int, Sequence[Args], Sequence[int]], None]
 """Applies a log entry of the first release (`commands/first_release.py`)."""
 
@@ -276,8 +280,11 @@ class KeyspaceMachine:
         return self._keyspace.takes_more()
 
     def age_cache(self) -> None:
-        """Call `Keyspace.age`, between two turns."""
-        self._keyspace.age()
+        """Evict some old rows if the row cache grows. Call this every few seconds, between two turns.
+
+        Keys that come and go would fill the cache, however slowly. So it stays at what a few minutes bring.
+        """
+        self._keyspace.age(min(self._keyspace.read_bytes // AGED_SHARE, AGED_BYTES_MAX))
 
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""

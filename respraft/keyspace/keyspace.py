@@ -65,10 +65,6 @@ CACHE_BYTES_MAX: Final = 32 << 20
 EVICTED_AT_ONCE: Final = 1024
 """Rows that one map evicts from the read cache before it is the next map's turn."""
 
-AGED_SHARE: Final = 16
-AGED_BYTES_MAX: Final = 1 << 20
-"""`Keyspace.age` evicts this part of the read cache, and at most so many bytes: a few milliseconds."""
-
 ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once. The event loop waits for the GIL meanwhile."""
 
@@ -362,13 +358,9 @@ class Keyspace:
             self._evict_to(self._read_bytes_max)
             self.evicted_bytes += before - self._tally.read_bytes
 
-    def age(self) -> None:
-        """Evict some old rows if the read cache has grown since the last call. Call it every few seconds.
-
-        Keys that come and go would fill the cache, however slowly. So it stays at what a few minutes bring.
-        """
-        size = self._tally.read_bytes
-        self._evict_to(max(self._aged_bytes, size - min(size // AGED_SHARE, AGED_BYTES_MAX)))
+    def age(self, bytes_max: int) -> None:
+        """Evict about so many bytes of old rows, or what the read cache has grown since the last call."""
+        self._evict_to(max(self._aged_bytes, self._tally.read_bytes - bytes_max))
         self._aged_bytes = self._tally.read_bytes
 
     def _evict_to(self, size: int) -> None:

@@ -24,6 +24,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any, Final, cast
+from zlib import crc32
 
 import msgspec
 from rocksdict import Rdict, ReadOptions, WriteOptions
@@ -253,18 +254,23 @@ class Reclaimer:
         ]
 
     def _load(self) -> list[Span]:
-        try:
-            return msgspec.msgpack.decode((self._path / DEAD_ROWS_FILE).read_bytes(), type=list[Span])
-        except (OSError, msgspec.DecodeError):
-            files = self._database.live_files()
-            has_deletions = any(file["num_deletions"] for file in files)
-            return [Span(b"", END, sum(file["size"] for file in files))] if has_deletions else []
+        with contextlib.suppress(OSError, msgspec.DecodeError):
+            content = (self._path / DEAD_ROWS_FILE).read_bytes()
+            if content == _sealed(content[4:]):
+                return msgspec.msgpack.decode(content[4:], type=list[Span])
+        files = self._database.live_files()
+        has_deletions = any(file["num_deletions"] for file in files)
+        return [Span(b"", END, sum(file["size"] for file in files))] if has_deletions else []
+
+
+def _sealed(content: bytes) -> bytes:
+    return crc32(content).to_bytes(4, "big") + content
 
 
 def _save(directory: Path, spans: list[Span]) -> None:
     new = directory / f"{DEAD_ROWS_FILE}.new"
     with contextlib.suppress(OSError):
-        new.write_bytes(msgspec.msgpack.encode(spans))
+        new.write_bytes(_sealed(msgspec.msgpack.encode(spans)))
         new.replace(directory / DEAD_ROWS_FILE)
 
 

@@ -88,7 +88,6 @@ BY_NODE: Final[Table] = {
     "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
     "keyspace.keyspace.COPIED_BYTES_MAX": (4 << 20, 0),
     "keyspace.keyspace.EVICTED_AT_ONCE": (1024, 1, 3),
-    "keyspace.keyspace.AGED_SHARE AGED_BYTES_MAX": ((16, 1 << 20), (1, 1 << 20), (2, 300)),
     "keyspace.keyspace.ROWS_AT_ONCE": (256, 1, 3),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),

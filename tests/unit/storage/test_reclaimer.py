@@ -74,7 +74,7 @@ def test_the_space_of_dead_rows_comes_back(
     assert not reclaim(store) and store.dead_bytes() == 0
 
 
-@pytest.mark.parametrize("how", ["restart", "crash", "snapshot", "earlier release"])
+@pytest.mark.parametrize("how", ["restart", "crash", "snapshot", "earlier release", "damage"])
 def test_dead_rows_are_not_forgotten(tmp_path: Path, how: str) -> None:
     path = tmp_path / ("copy" if how in ("crash", "snapshot") else "state")
     with open_store(tmp_path / "state") as store:
@@ -87,6 +87,8 @@ def test_dead_rows_are_not_forgotten(tmp_path: Path, how: str) -> None:
     assert (path / DEAD_ROWS_FILE).exists()
     if how == "earlier release":
         (path / DEAD_ROWS_FILE).unlink()
+    elif how == "damage":
+        (path / DEAD_ROWS_FILE).write_bytes(bytes(4) + b"\x90")  # An empty list.
     with open_store(path) as store:
         assert reclaim(store) and size_of(path) < 10_000
 
