@@ -269,6 +269,17 @@ class RaftNode(RaftState):
         if self.role in (Role.CANDIDATE, Role.PRE_CANDIDATE):
             self.become_follower(self.term, NOBODY)
 
+    def abstain(self, abstains: bool) -> None:
+        """Keep this node from campaigning, or let it campaign again. It votes and follows as always."""
+        self.abstains = abstains
+        if abstains and self.role in (Role.CANDIDATE, Role.PRE_CANDIDATE):
+            self.become_follower(self.term, NOBODY)
+
+    def step_down(self) -> None:
+        """Stop leading, as a leader does that hears no majority. The others notice by their timeouts."""
+        if self.role is Role.LEADER:
+            self.become_follower(self.term, NOBODY)
+
     # Outputs
 
     def take_ready(self, *, write_allowed: bool, apply_allowed: bool = True) -> Ready:

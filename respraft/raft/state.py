@@ -64,6 +64,11 @@ class Transfer:
 class RaftState:
     """The state of one node. All of `raft/` may use it; drivers use `RaftNode`."""
 
+    # Advice of the driver. It only narrows who tries to lead, so safety does not depend on it.
+    abstains: bool = False  # This node does not campaign at present.
+    stalled: frozenset[NodeId] = frozenset()  # No transfer to these nodes begins.
+    avoided: frozenset[NodeId] = frozenset()  # They are the last choice for a transfer.
+
     def __init__(
         self,
         *,
@@ -175,7 +180,7 @@ class RaftState:
         If it did not campaign, there might never be a leader (Raft dissertation, section 4.2.2 and figure
         4.6). Its own vote counts only if the newest configuration gives it one.
         """
-        if self.retired:
+        if self.retired or self.abstains:
             return False
         return any(known.is_voter(self.node_id) for known in self.configurations.known())
 

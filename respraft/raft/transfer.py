@@ -53,6 +53,8 @@ def check(state: RaftState, to: NodeId) -> None:
         raise TransferRefused("node id does not exist")
     if to != NOBODY and to not in configuration.voters():
         raise TransferRefused(f"node {to} is a learner and cannot lead")
+    if to in state.stalled:
+        raise TransferRefused(f"node {to} cannot lead, because its disk hangs")
 
 
 def tick(state: RaftState) -> None:
@@ -83,8 +85,8 @@ def _best(state: RaftState) -> NodeId:
     oldest_tick = state.ticks - state.election_ticks
     voters = configuration.voters()
     alive = [
-        (-peer.match_index, peer_id)
+        (peer_id in state.avoided, -peer.match_index, peer_id)
         for peer_id, peer in state.peers.items()
-        if peer_id in voters and peer.is_alive(oldest_tick)
+        if peer_id in voters and peer.is_alive(oldest_tick) and peer_id not in state.stalled
     ]
-    return min(alive)[1] if alive else NOBODY
+    return min(alive)[2] if alive else NOBODY
