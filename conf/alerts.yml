@@ -136,6 +136,16 @@ groups:
           summary: "{{ $labels.instance }}: the disk takes over 0.1 s to sync a log write"
           description: Each write takes at least this long. Another process loads the disk, or the disk is failing.
 
+      - alert: RespraftDiskHangs
+        expr: respraft_disk_stalled == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the disk hangs"
+          description: >-
+            The node cannot write its log or its state. The other nodes serve the clients if they are a majority, and
+            the cluster tolerates one failure fewer. Check the disk (dmesg, iostat). The node comes back by itself.
+
       - alert: RespraftDiskNearlyFull
         expr: respraft_disk_free_bytes < 1073741824
         for: 1m

@@ -101,6 +101,8 @@ class Compat:
         """A write that reaches a limit for work is no error: it runs in a worker (`replica/gate.py`)."""
         self.wall_offset: Final = level >= 3
         """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
+        self.reports_health: Final = level >= 3
+        """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
 

@@ -105,6 +105,7 @@ _ERRORS: Final[Mapping[Refusal, tuple[type[Error], str]]] = {
     Refusal.BUSY: (Busy, "too many commands are in progress on this node; nothing was executed"),
     Refusal.LONG_WRITE: (Busy, "a long command is running; nothing was executed"),
     Refusal.LOADING: (Loading, "this node is still replaying its log; nothing was executed"),
+    Refusal.STALLED: (Busy, "the disk of this node hangs; nothing was executed"),
     Refusal.REPLY_LOST: (
         ReplyLost,
         "the command was executed once, but its reply is lost; read the state to see the result",

@@ -50,7 +50,7 @@ class NotMember(NotExecuted):
 
 
 class Busy(NotExecuted):
-    """This node has reached its limit for commands in progress."""
+    """This node has reached its limit for commands in progress, or its disk hangs."""
 
 
 class Loading(NotExecuted):

@@ -154,6 +154,7 @@ class Collector:
         self._raise(metrics.INTERNAL_ERRORS, self._server.stats.meter.internal_errors)
         groups = self._groups.totals(self._server.stats.meter.usage())
         metrics.EXECUTION_SECONDS.set({name: histogram(usage) for name, usage in groups.items()})
+        metrics.DISK_STALLED.set(bool(state.stall))
         metrics.PENDING_BATCHES.set(state.outstanding)
         metrics.IN_FLIGHT_BYTES.set(state.in_flight_bytes)
 

@@ -26,6 +26,7 @@ from typing import Final, Generic, NoReturn, TypeVar
 from respraft.config import SECRETS_MAX, Config
 from respraft.config.secrets import SecretFile
 from respraft.net.tls import Certificates
+from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
 from respraft.node.housekeeping import Housekeeping
@@ -55,7 +56,7 @@ from respraft.storage.log import open_log
 from respraft.storage.log_head import adopt_log, start_log
 from respraft.storage.rejoin import check_copy, give_up_copy
 from respraft.storage.state import RocksStateStore
-from respraft.storage.state_directory import StateDirectories
+from respraft.storage.state_directory import STATES, StateDirectories
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
 
@@ -178,12 +179,17 @@ class ConsensusNode(Generic[M]):
             report=self._report,
             die=die_in_doubt if self._failed is None else self._fail_on_loop,
         )
+        data_dir = self.config.node.data_dir
+        self._probes = DiskProbes(
+            self.replica.health, log=data_dir / "raft", state=data_dir / STATES, flush=self._flush_under_way
+        )
         self._has_driver = True
         await self.network.start(self.config.peer.listen)
 
     def start(self) -> None:
         """Begin to handle input and to connect to the peers. Call it after `listen`."""
         self.driver.start()
+        self._probes.start()
         self._watching = self._loop.create_task(self._watch())
 
     async def stop(self) -> None:
@@ -420,6 +426,10 @@ class ConsensusNode(Generic[M]):
     def _close_state(self) -> None:
         self._store.close()  # An installed snapshot may have replaced the first store.
 
+    def _flush_under_way(self) -> int:
+        store = self._store
+        return store.flush_number if isinstance(store, ThreadedStateStore) else 0
+
     def _state_replaced(self, store: StateStore) -> None:
         self._store = store
 
@@ -458,6 +468,7 @@ class ConsensusNode(Generic[M]):
             self._failed(error)
 
     async def _close_ends(self) -> None:
+        self._probes.stop()
         await self.network.close()
         await self.states.close()
 

@@ -38,6 +38,7 @@ class StatusLog:
         self._leader_seen_at = clock()  # Last time with a known leader; at first the start time.
         self._problem_logged_at: float | None = None
         self._members: Configuration | None = None
+        self._stall = ""
         self._level = 0  # The feature level; 0: not known yet.
         self._different: set[NodeId] = set()  # Peers with other floating point functions.
 
@@ -51,6 +52,7 @@ class StatusLog:
         now = self._clock()
         raft = status.raft
         self._log_members(status.applied_configuration)
+        self._log_stall(status.stall)
         if status.level != self._level:
             if self._level:
                 _log.info("all members support feature level %d, and the cluster uses it now", status.level)
@@ -88,6 +90,19 @@ class StatusLog:
             "nodes",
             peer.node_id,
         )
+
+    def _log_stall(self, stall: str) -> None:
+        before, self._stall = self._stall, stall
+        data_dir = self._config.node.data_dir
+        if stall and not before:
+            _log.error(
+                "the disk of %s hangs: the %s cannot be written. This node leaves leadership and clients to "
+                "other nodes until the disk answers. Check the disk (dmesg, iostat)",
+                data_dir,
+                stall,
+            )
+        elif before and not stall:
+            _log.info("the disk of %s works again", data_dir)
 
     def _log_members(self, configuration: Configuration | None) -> None:
         """Log the members if they have changed. The first ones are in every node's configuration file."""

@@ -23,6 +23,8 @@ class Refusal(enum.Enum):
     """This node is not a member of a cluster: not executed."""
     LOADING = enum.auto()
     """This node applies its log after a start: not executed."""
+    STALLED = enum.auto()
+    """The disk of this node hangs: not executed."""
     REPLY_LOST = enum.auto()
     """A snapshot contained the commands, but has no replies: executed once."""
     OUTCOME_UNKNOWN = enum.auto()

@@ -49,10 +49,11 @@ class LeaderTransfer:
             NotLeader: This node does not lead.
             TransferRefused: `to` cannot become leader. Nothing has changed.
         """
-        self._begin(core, to, now_ms)
+        self.start(core, to, now_ms)
         self._waiting.append((client, to))
 
-    def _begin(self, core: RaftNode, to: NodeId, now_ms: float) -> None:
+    def start(self, core: RaftNode, to: NodeId, now_ms: float) -> None:
+        """Do the same as `begin`, without a client."""
         core.transfer_leadership(to)
         if core.transfer is not None and self._term != core.term:
             self.begun_total += 1
@@ -79,7 +80,7 @@ class LeaderTransfer:
         """Begin a transfer for a client of another node, unless the request is from an earlier term."""
         if request.term == core.term:
             with contextlib.suppress(NotLeader, TransferRefused):
-                self._begin(core, request.to, now_ms)
+                self.start(core, request.to, now_ms)
 
     def hold(self, proposer: NodeId, session: Index) -> None:
         """Remember that batches of this node arrived during a leadership transfer."""

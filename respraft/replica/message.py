@@ -71,6 +71,16 @@ class WorkerReport(msgspec.Struct, tag=38, array_like=True, frozen=True):
     kill: bool  # A client has asked to drop the write.
 
 
+class HealthReport(msgspec.Struct, tag=39, array_like=True, frozen=True):
+    """Each node to all others, again and again: whether its disk works (`health.py`). There is no answer."""
+
+    sender: NodeId
+    problem: str  # Why clients should not use it; "": they may.
+    writes_log: bool  # It can vote, and acknowledge entries.
+    can_lead: bool
+    write_us: Count  # How long a probe of its log's disk usually takes; 0: unknown.
+
+
 class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):
     """Server to server: a bus message, which is not part of the replicated state. The replica never sees it.
 

@@ -139,6 +139,12 @@ class ReadBarrier:
         self._asked, self._gathering, self._stale, self._under_way = [], [], [], False
         return refuse(groups, reason)
 
+    def refuse_confirmed(self, reason: Refusal) -> list[Answer]:
+        """Refuse all groups that wait until their index is applied."""
+        groups = [group for *_, waiting in self._confirmed for group in waiting]
+        self._confirmed.clear()
+        return refuse(groups, reason)
+
     def _ask_again(self) -> None:
         self._gathering = [*self._asked, *self._gathering]
         self._asked, self._under_way = [], False

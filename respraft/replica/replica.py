@@ -49,6 +49,7 @@ from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.feature_level import LevelRaiser
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
+from respraft.replica.health import LOOK_TICKS, Health
 from respraft.replica.leader import Leader
 from respraft.replica.long_reads import LongReads
 from respraft.replica.membership import Membership
@@ -58,6 +59,7 @@ from respraft.replica.message import (
     BusMessage,
     ForwardRefusal,
     ForwardRequest,
+    HealthReport,
     TransferRequest,
     WorkerReport,
 )
@@ -65,6 +67,7 @@ from respraft.replica.payload import KIND_LONG
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.reads import Reads
+from respraft.replica.resignation import Resignation
 from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import Command, Effect, Machine
@@ -163,6 +166,8 @@ class Replica:
         self.long_reads = LongReads(self._read_at_entry)
         self._applier.note_long_reads = self.long_reads.note
         self._reads = self._new_reads()
+        self.health = Health(core=core, client=config.client, linked=self.membership.linked, send=self._send)
+        self._resignation = Resignation(core=core, health=self.health, transfer=self.leading.transfer)
 
     def _new_reads(self) -> Reads:
         return Reads(
@@ -197,6 +202,8 @@ class Replica:
         self._ticked = True
         core = self._core
         core.tick()
+        if core.ticks % LOOK_TICKS == 0:
+            self._look_at_health()
         self.leading.refresh()  # The tick may have ended this node's leadership.
         self.leading.append_time(self._now_ms)
         self.wall_offset.tick()
@@ -214,6 +221,8 @@ class Replica:
         refusal = self._closed()
         if refusal is not None:
             return refusal
+        if self.health.refuses_writes and (group.writes or self.health.refuses_reads):
+            return Refusal.STALLED
         group.arrived_ms = self._now_ms
         if group.writes:
             return self._proposer.submit(group, self._now_ms)
@@ -276,6 +285,8 @@ class Replica:
             self.leading.transfer.on_request(self._core, message, self._now_ms)
         elif isinstance(message, WorkerReport):
             self.gate.on_report(message, self._now_ms)
+        elif isinstance(message, HealthReport):
+            self.health.on_report(message)
         else:
             self._core.step(message)
             if isinstance(message, ReadIndexResponse):
@@ -324,6 +335,7 @@ class Replica:
     def link_down(self, peer: NodeId) -> None:
         """Note that the link to `peer` has ended. The last messages may be lost."""
         self.membership.link_down(peer)
+        self.health.link_down(peer)
         self._core.peer_unreachable(peer)
 
     def peer_gone(self, peer: NodeId) -> None:
@@ -525,6 +537,7 @@ class Replica:
             invited=self.membership.invited,
             long_write=None if self.membership.removed else self.gate.status(self._now_ms),
             long_reads=self.long_reads.running(self._now_ms),
+            stall=self.health.stall,
         )
 
     # -- Steps of a turn -----------------------------------------------------------------------------
@@ -543,6 +556,20 @@ class Replica:
         if self.membership.closed:
             return Refusal.NO_CLUSTER
         return None
+
+    def _look_at_health(self) -> None:
+        """If the disk hangs, give up leadership, and refuse the clients that would wait for it in vain."""
+        health = self.health
+        applies = not health.stall or self._machine.takes_more()
+        health.look(loading=self._loading, state_is_wrong=self.snapshots.state_is_wrong, applies=applies)
+        self._resignation.look(self._now_ms)
+        if health.refuses_writes:
+            self._answers += self._proposer.refuse_waiting(Refusal.STALLED)
+            if health.is_overdue:  # In front of a long entry, they have no timeout of their own.
+                self._answers += self._proposer.refuse_outstanding(Refusal.OUTCOME_UNKNOWN)
+        if health.refuses_reads:
+            self._answers += self._barrier.refuse_all(Refusal.STALLED)
+            self._answers += self._barrier.refuse_confirmed(Refusal.STALLED)
 
     def _serve_nobody(self, outstanding: Refusal) -> None:
         """Refuse all waiting clients, because this node has no place in the cluster."""

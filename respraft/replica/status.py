@@ -15,6 +15,7 @@ from respraft.replica.message import (
     BusMessage,
     ForwardRefusal,
     ForwardRequest,
+    HealthReport,
     TransferRequest,
     WorkerReport,
 )
@@ -28,6 +29,7 @@ ReplicaMessage = (
     | AdminResponse
     | TransferRequest
     | WorkerReport
+    | HealthReport
     | BusMessage
 )
 Outgoing = tuple[NodeId, ReplicaMessage]
@@ -141,3 +143,4 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     invited: tuple[NodeId, ...]  # Nodes that this leader tries to reach in order to add them.
     long_write: LongWriteStatus | None = None
     long_reads: Sequence[LongReadStatus] = ()
+    stall: str = ""  # What cannot be written: "log" or "state" (`health.py`).

@@ -84,6 +84,15 @@ def diverged() -> ReplyError:
     return ReplyError("LOADING", f"{text}. Use another node, or try again later")
 
 
+def stalled() -> ReplyError:
+    """The node cannot write to its disk. The command was not executed.
+
+    At the code LOADING, clients in Sentinel and Cluster mode try again, and many look for the leader first.
+    """
+    text = "the disk of this node hangs. Nothing was executed"
+    return ReplyError("LOADING", f"{text}. Use another node, or try again later")
+
+
 def no_cluster(text: str) -> ReplyError:
     """The node belongs to no cluster. The command was not executed. `text` says what to do."""
     return ReplyError("NOCLUSTER", text)

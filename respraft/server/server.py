@@ -334,6 +334,8 @@ class Server:
         self.accounts.report_unreadable()
         self.clients.close_idle()
         self._commit_hints.tick()
+        if self.replica.health.refuses_reads:  # This node applies no push that would wake them.
+            self.blocked.unblock_all(refusal_error(Refusal.STALLED))
 
     def _applied_index(self) -> int:
         return self.replica.applied_index

@@ -117,6 +117,9 @@ class RocksStateStore(StateStore):
         self._ingested = path / INGESTED_FILE
         self._read_only = read_only
         self._write_buffer_bytes = write_buffer_bytes
+        self.flush_number = 0
+        """The number of the flush that is under way, or 0. Any thread may read it."""
+        self._flushes = 0
         self._half_way = False  # A step is being written in pieces, or failed on the way.
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
@@ -287,11 +290,14 @@ class RocksStateStore(StateStore):
         self.reclaimer.note_idle()
 
     def flush(self) -> None:
+        self.flush_number = self._flushes = self._flushes + 1
         try:
             with self.reclaimer.flushing:
                 self._database.flush(wait=True)
         except Exception as error:
             raise StorageFailed(f"cannot flush the state database: {error}") from error
+        finally:
+            self.flush_number = 0
 
     def checkpoint(self, path: Path) -> None:
         with self.reclaimer.flushing:

@@ -36,6 +36,12 @@ class ThreadedStateStore(StateStore):
         self.changes = 0
         """How many changes were begun. While it stays the same, all checkpoints have the same rows."""
 
+    @property
+    def flush_number(self) -> int:
+        """See `RocksStateStore.flush_number`."""
+        store = self._store
+        return store.flush_number if isinstance(store, RocksStateStore) else 0
+
     def get(self, key: bytes) -> bytes | None:
         return self._store.get(key)
 

@@ -2,7 +2,7 @@
 
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 
@@ -32,3 +32,8 @@ def injected(pid: int, what: str, path: Path | None = None) -> Iterator[None]:
         # It ends with the process that it traces; ending it early lets that one go.
         strace.terminate()
         strace.communicate(timeout=20)
+
+
+def hanging(pid: int, call: str = "fdatasync", path: Path | None = None) -> AbstractContextManager[None]:
+    """Let a system call hang until the end of the context."""
+    return injected(pid, f"{call}:delay_enter=600000000", path)

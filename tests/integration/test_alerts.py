@@ -9,6 +9,7 @@ import pytest
 
 from tests.integration.cluster import Cluster, ClusterFactory
 from tests.integration.eventually import eventually
+from tests.integration.injection import hanging
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import Prometheus, prometheus
 from tests.project.test_grafana import expressions_of_the_alerts, panels
@@ -45,6 +46,15 @@ def test_an_alert_names_a_node_that_stalls_again_and_again(cluster: Cluster, tmp
             with cluster.client(other) as client:
                 client.execute_command("RAFT.TRANSFER_LEADER", freezing)
         eventually(lambda: monitor.firing("RespraftNodeFreezes") == {address(cluster, freezing)})
+
+
+@pytest.mark.requires_tool("strace")
+def test_an_alert_names_a_node_whose_disk_hangs(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+    cluster = make_cluster(nodes=1).start().wait_for_features()
+    with cluster.client(1) as client:
+        client.set("key", "value")  # The log has no later write, in which the event loop could hang.
+    with prometheus(cluster, tmp_path / "prometheus") as monitor, hanging(cluster.pid(1)):
+        eventually(lambda: monitor.firing("RespraftDiskHangs") == {address(cluster, 1)})
 
 
 def test_alerts_fire_for_a_large_collection_and_a_slow_script(

@@ -12,10 +12,13 @@ from tests.simulation.faults import Faults
 from tests.simulation.network import Link, Network
 from tests.simulation.node import SimulatedNode, World
 from tests.simulation.operator import NODES_MAX, Operator
+from tests.simulation.stalls import PARTS
 
 SECOND_US: Final = 1_000_000
 LASTS_US: Final = 1_500_000
 """The longest duration of a cut, a partition or a pause."""
+STALL_US: Final = 5_000_000
+"""The longest time for which a disk hangs or is slow."""
 WANTED_US: Final = 100_000
 """How often a node that has given up its state asks for another one."""
 RESTART_US: Final = 150_000
@@ -77,6 +80,7 @@ class Chaos:
             (faults.crashes, self._crash),
             (faults.restarts, self._restart),
             (faults.pauses, self._pause),
+            (faults.stalls, self._stall),
             (faults.wipes, self._wipe),
             (faults.rejoins, self._lose_and_rejoin),
             (faults.copies, self._set_back),
@@ -94,6 +98,7 @@ class Chaos:
         self._over = True
         self._network.heal_all()
         for node in self._nodes.values():
+            node.hangs.end()
             if node.up and node.paused:
                 node.resume()
 
@@ -249,6 +254,23 @@ class Chaos:
         life = node.lives
         node.pause()
         self._lasts(lambda: node.resume() if node.up and node.lives == life and node.paused else None)
+
+    def _stall(self) -> None:
+        """Let the disks of a node hang or become slow, or those of all nodes."""
+        rng, live = self._world.rng, self._live()
+        if not live:
+            return
+        parts, is_slow = rng.choice(PARTS), rng.random() < 0.3
+        for node in live if rng.random() < 0.15 else [self._victim(live)]:
+            if is_slow:
+                node.hangs.extra_us = rng.choice((50_000, 300_000))
+            else:
+                node.hangs.begin(parts)
+            self._world.schedule.after(rng.randint(1000, STALL_US), partial(self._end_stall, node))
+
+    def _end_stall(self, node: SimulatedNode) -> None:
+        if not self._over:  # Otherwise it has ended, and the final check may have begun another.
+            node.hangs.end()
 
     def _wipe(self) -> None:
         """Delete the disk of a node for good, at most once per run. The node starts again and is refused."""

@@ -722,6 +722,17 @@ class Liveness:
         assert len(leaders) == 1, f"no common leader: {[(n.id, n.core.role, n.core.leader) for n in nodes]}"
         assert NOBODY not in leaders, "there is no leader"
 
+    def passed_over(self, stalled: SimulatedNode, others: Sequence[SimulatedNode]) -> None:
+        """A node whose disk hangs must have given up leadership by now, and all others must know why."""
+        assert stalled.core.role is Role.FOLLOWER, f"n{stalled.id} is {stalled.core.role}, but its disk hangs"
+        unaware = [node.id for node in others if not node.replica.health.problem_of(stalled.id)]
+        assert not unaware, f"nodes {unaware} do not know that the disk of n{stalled.id} hangs"
+
+    def recovered(self, nodes: Sequence[SimulatedNode]) -> None:
+        """No node may count as stalled any more."""
+        blamed = {each.id for each in nodes for node in nodes if node.replica.health.problem_of(each.id)}
+        assert not blamed, f"nodes {blamed} count as stalled, but their disks work"
+
     def rejoined(self, nodes: Sequence[SimulatedNode]) -> None:
         """Nodes that lost their disk must have rejoined by now."""
         assert not nodes, f"nodes have not rejoined: {[node.id for node in nodes]}"

@@ -43,6 +43,7 @@ NOT_EXECUTED: Final = (
     Refusal.LONG_WRITE,
     Refusal.NO_CLUSTER,
     Refusal.LOADING,
+    Refusal.STALLED,
 )
 """Refusals that promise that no command of the group was or will be executed."""
 

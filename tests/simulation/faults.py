@@ -46,6 +46,7 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "workers": 0,
     "long_writes": 0.0,
     "long_reads": 0.0,
+    "stalls": 0.0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -105,6 +106,7 @@ class Faults:
     garbled: float  # Share of a transfer's chunks that are damaged.
     failed_syncs: float  # Share of failed syncs. The node then stops.
     pauses: float
+    stalls: float  # The disks of one node or of all nodes hang, or become slow (`stalls.py`).
     # A disk is lost for good. At most one per run, and only while the other nodes are a majority.
     wipes: float
     # A disk is lost, and its host joins again with a new id. Any number per run, one at a time.
@@ -248,6 +250,7 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "worker_us": later.choice((5_000, 50_000, 400_000)),
         "worker_failures": later.choice((0.0, 0.1, 0.5)),
         "long_reads": later.choice((0.0, 0.0, 0.1)),
+        "stalls": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
     }
 
 

@@ -41,6 +41,7 @@ from tests.simulation.long_commands import LongCommands, SimulatedWorkers, Step
 from tests.simulation.machine import Batch, WatchedMachine
 from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLinks, SimulatedLoop
 from tests.simulation.room import Room
+from tests.simulation.stalls import Hangs
 from tests.simulation.state_disk import SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
 
@@ -230,6 +231,7 @@ class SimulatedNode:
         self.state_number = 1
         self.write: LogWrite | None = None
         self.world = world
+        self.hangs = Hangs(self)
         self._config = config
         self.listed = bool(config.cluster.members)  # Whether it is one of the nodes that found the cluster.
         # The disk before the present life. Only set if copies are restored.
@@ -364,6 +366,8 @@ class SimulatedNode:
         self.hear_of_members()
         # The driver starts only after addresses are bound and links are up.
         self._loop.call_later(world.rng.random() * TICK_MS / 1000, self.driver.start)
+        if world.faults.stalls:
+            self.hangs.start_probes()
         return True
 
     def die(self, why: str, *, killed: bool = False) -> None:

@@ -6,11 +6,14 @@ pass, as an event loop does.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from respraft.node.interface import Clocks, EventLoop, Links, LogWriter
 from respraft.raft.message import NodeId
 from respraft.raft.ready import LogWrite
+from respraft.replica.health import LOG
+from respraft.replica.message import HealthReport
 from respraft.replica.status import ReplicaMessage
 
 if TYPE_CHECKING:
@@ -109,13 +112,15 @@ class SimulatedDisk(LogWriter):
             )
         node.storage_point()
         faults, rng = node.world.faults, node.world.rng
-        if write.snapshot is None and rng.random() < faults.writes_at_once:
+        is_fast = not (node.hangs.has(LOG) or node.hangs.extra_us)
+        if write.snapshot is None and is_fast and rng.random() < faults.writes_at_once:
             self._make_durable(write)
             node.write = None
             return faults.write_us / 1e6
         slowness = rng.randint(1, 100) if rng.random() < faults.slow_writes else 1
-        took_us = faults.write_us * slowness * (0.5 + rng.random())
-        node.world.schedule.after(took_us, lambda: self._synced(write, took_us / 1e6))
+        took_us = faults.write_us * slowness * (0.5 + rng.random()) + node.hangs.extra_us
+        synced = partial(self._synced, write, took_us / 1e6)
+        node.world.schedule.after(took_us, lambda: node.hangs.passing(LOG, synced))
         return None
 
     def stop(self) -> None:
@@ -153,7 +158,8 @@ class SimulatedLinks(Links):
         self._queue: list[tuple[NodeId, ReplicaMessage]] = []
 
     def send(self, to: NodeId, message: ReplicaMessage) -> None:
-        self._queue.append((to, message))
+        if self._node.world.faults.stalls or not isinstance(message, HealthReport):
+            self._queue.append((to, message))
 
     def set_peers(self, peers: Mapping[NodeId, str]) -> None:
         self._node.world.set_peers(self._node, peers)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
+from respraft.compat import at_level
 from respraft.config import (
     TICK_MS,
     ClientConfig,
@@ -47,11 +48,12 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
 from respraft.replica.answer import Answer
+from respraft.replica.health import RECOVERY_MS
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocking import CHECK_S, Request
 from respraft.storage import state_batches
-from tests.simulation import checkers, churn, faults, queues, sizes
+from tests.simulation import checkers, churn, faults, queues, sizes, stalls
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
     ACCOUNTS_DATABASE,
@@ -82,6 +84,9 @@ TICKS: Final = 500
 ELECTION_TIMEOUTS: Final = 30
 """After the faults, the cluster must have a leader within this many election timeouts. Unfinished work must
 also be complete by then."""
+
+RESIGNS_MS: Final = 3000
+"""A leader whose disk hangs must give up leadership within this time."""
 
 LOOK_MS: Final = 20
 """How often the simulator checks whether an expected condition holds."""
@@ -284,6 +289,8 @@ class Simulation:
         if self.workers:
             self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
         self._wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters()))
+        if self.faults.stalls:
+            self._hang_leader(answer_ms + catch_up_ms)
         self._wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self._members()))
         members = self._members()
         for node in members:
@@ -295,6 +302,25 @@ class Simulation:
             )
         self.linearizability.finish(self.exactly_once.applied)
         self.queues.finish()
+
+    def _hang_leader(self, most_ms: int) -> None:
+        """Let the leader's disk hang. The others must take over and serve, and the node must come back."""
+        members = self._members()
+        self._wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
+        self._wait(most_ms, lambda: self.liveness.agreed(members))
+        self._wait(most_ms, lambda: self.liveness.leader(members))
+        stalled = self.nodes[members[0].core.leader]
+        others = [node for node in members if node is not stalled]
+        if not stalled.core.quorum.has_quorum([node.id for node in others]) or not all(
+            at_level(node.level).reports_health for node in members
+        ):
+            return
+        stalled.hangs.begin(self.rng.choice(stalls.PARTS))
+        self._wait(RESIGNS_MS, lambda: self.liveness.passed_over(stalled, others))
+        self._wait(most_ms, partial(self._served, [self._ask(node, 0) for node in others]))
+        stalled.hangs.end()
+        self._wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
+        self._wait(most_ms, partial(self._served, [self._ask(stalled, 0)]))
 
     def _end_workers(self, most_ms: int) -> None:
         """No worker may stay blocked while there is a job for it. Then push jobs until all have one."""

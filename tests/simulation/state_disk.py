@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from respraft.raft.message import Index
 from respraft.replica.applier import META_APPLIED, decode_applied
+from respraft.replica.health import STATE
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.state_batches import HALF_WAY, Step, in_pieces
 from respraft.storage.state_memory import MemoryStateStore
@@ -100,7 +101,7 @@ class SimulatedThread(Executor):
         self._tasks.append(task)
         node = self._node
         delay_us = 20 * node.world.faults.write_us * node.world.rng.random() ** 2
-        node.world.schedule.after(delay_us, lambda: self._reach(task))
+        node.world.schedule.after(delay_us, lambda: node.hangs.passing(STATE, lambda: self._reach(task)))
         return task
 
     def step(self) -> None:

@@ -4,6 +4,7 @@ Each step takes some time, and the power may fail after it. `transfer.py` simula
 """
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
@@ -12,6 +13,7 @@ from respraft.node.snapshots import INSTALL_LOOK_S, RETRY_S, InstallWait
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, InstallSnapshot, NodeId, SnapshotPoint, Term
 from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
+from respraft.replica.health import STATE
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.state_interface import StateStore
 from tests.simulation.transfer import Arriving, Sending, files_of, sizes_of
@@ -44,7 +46,8 @@ class SimulatedStates(States):
         """Do nothing. In the simulation, every life ends with a crash."""
 
     def flush(self, flush: Callable[[], None]) -> None:
-        self._later(self._some_us(5_000), lambda: self._flush(flush))
+        begin = partial(self._later, self._some_us(5_000), lambda: self._flush(flush))
+        self._node.hangs.passing(STATE, begin)
 
     def send(self, peer: NodeId) -> None:
         if peer in self._sending:

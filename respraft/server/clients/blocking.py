@@ -323,8 +323,12 @@ class BlockedClients:
     def close(self) -> None:
         """End all waits, because this node stops."""
         text = "this node stops. Connect to another one, and send the command again"
+        self.unblock_all(ReplyError("UNBLOCKED", text))
+
+    def unblock_all(self, error: ReplyError) -> None:
+        """End all waits with an error."""
         for client in list(self._by_client):
-            self.unblock(client, ReplyError("UNBLOCKED", text))
+            self.unblock(client, error)
 
     def unblock(self, client: Client, reply: Reply | None) -> bool:
         """End the wait of a client with a reply; None: as after a timeout. Return whether it waits."""

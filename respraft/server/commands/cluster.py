@@ -3,6 +3,8 @@
 All slots belong to the leader, and the other nodes are its replicas. So clients in this mode send writes to
 the leader, may read from all nodes, and ask again when the leader has died. Any node would do, and none ever
 answers with MOVED.
+
+A replica whose disk hangs is left out, and so is one that is silent or has wrong data (`replica/health.py`).
 """
 
 import hashlib
@@ -14,9 +16,10 @@ from respraft.commands.cluster import SLOTS
 from respraft.config import parse_address
 from respraft.engine.definition import ADMIN, LOADING, STALE, Args, command
 from respraft.engine.documentation import help_reply
+from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
-from respraft.server.commands.views import Ask, ClientView, ServerView
+from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.server.stats.status import MemberStatus, NodeStatus
 
 _HELP: Final = (
@@ -61,12 +64,20 @@ def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply
     """Run the function of a command when it is certain who leads.
 
     Clients ask for the leader just when it has died. So the command waits, as a read does. A node without a
-    majority answers with an error, and the client asks another node.
+    majority answers with an error, and the client asks another node. A node whose disk hangs cannot wait,
+    and names the leader that it hears.
     """
 
     @wraps(function)
     def ask(server: ServerView, client: ClientView, args: Args) -> Ask:
-        return Ask(lambda _replies: function(server, client, args))
+        certain = Ask(lambda _replies: function(server, client, args))
+
+        def refused(error: ReplyError) -> LocalReply:
+            status = server.stats.raft_status()
+            follows = status.leader_id not in (NOBODY, status.node_id)
+            return certain.answered(()) if status.stall and follows else error
+
+        return Ask(certain.then, refused=refused)
 
     return ask
 
@@ -97,7 +108,12 @@ def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """List the members. The leader is the master of all slots, and the epoch is the Raft term."""
     status = server.stats.raft_status()
-    return Verbatim("txt", b"".join([_line(status, member) for member in _leader_first(status)]))
+    members = _leader_first(status)
+    # Clients rely on the line with `myself`.
+    members += [
+        each for each in status.members if each.id == status.node_id and each.client and each not in members
+    ]
+    return Verbatim("txt", b"".join([_line(status, member) for member in members]))
 
 
 @command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE, differs=True)
@@ -171,7 +187,11 @@ def _leader_first(status: NodeStatus) -> list[MemberStatus]:
     members = sorted(status.members, key=lambda member: member.id != status.leader_id)
     if not members or members[0].id != status.leader_id:
         raise no_leader()
-    return [member for member in members if member.client]
+    return [
+        member
+        for member in members
+        if member.client and (member.id == status.leader_id or not member.problem)
+    ]
 
 
 def _node(status: NodeStatus, member: MemberStatus) -> dict[bytes, Any]:
@@ -192,7 +212,10 @@ def _line(status: NodeStatus, member: MemberStatus) -> bytes:
     leads = member.id == status.leader_id
     host, port = host_and_port(member.client)
     flags = ["myself"] if member.id == status.node_id else []
-    flags += ["master" if leads else "slave", *([] if member.connected else ["fail"])]
+    flags += [
+        "master" if leads else "slave",
+        *([] if member.connected and (leads or not member.problem) else ["fail"]),
+    ]
     master = b"-" if leads else node_name(status.cluster_id, status.leader_id)
     link = b"connected" if member.connected else b"disconnected"
     return b"%b %b:%b@%b %b %b 0 0 %d %b%b\n" % (

@@ -349,6 +349,7 @@ def _raft(server: ServerView) -> Fields:
         "file_size": status.log_file_bytes,
         "disk_free_bytes": status.disk_free_bytes,
         "disk_full": _yes_or_no(status.disk_full),
+        "stall": status.stall or "no",
         "clock_ms": status.clock_ms,
         "data_differs": _yes_or_no(status.data_differs),
         "unloadable_items": status.unloadable_items,

@@ -2,7 +2,7 @@
 
 Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
 master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
-Subscribers learn of a new leader through `+switch-master`.
+Subscribers learn of a new leader through `+switch-master`. Replicas and sentinels are left out as in CLUSTER.
 """
 
 import asyncio
@@ -98,7 +98,7 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
             b"slave-repl-offset": b"0",
         }
         for member in status.members
-        if member.id != status.leader_id and member.client
+        if member.id != status.leader_id and member.client and not member.problem
     ]
 
 
@@ -109,7 +109,7 @@ def sentinels(server: ServerView, _client: ClientView, args: Args) -> Reply:
     return [
         _instance(status, member, b"sentinel")
         for member in status.members
-        if member.id != status.node_id and member.client
+        if member.id != status.node_id and member.client and not member.problem
     ]
 
 
@@ -118,7 +118,7 @@ def ckquorum(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Tell whether this node sees a majority."""
     status = _named(server, args[2])
     voters = [member for member in status.members if member.voter]
-    usable = len([member for member in voters if member.connected])
+    usable = len([member for member in voters if member.connected and not member.problem])
     if usable <= len(voters) // 2:
         raise ReplyError(
             "NOQUORUM", f"{usable} usable Sentinels. Not enough available Sentinels to reach the majority"

@@ -22,6 +22,7 @@ _ERRORS: Final = {
     Refusal.NO_LEADER: errors.no_leader,
     Refusal.BUSY: errors.busy,
     Refusal.LOADING: errors.loading,
+    Refusal.STALLED: errors.stalled,
     Refusal.REPLY_LOST: errors.reply_lost,
     Refusal.OUTCOME_UNKNOWN: errors.outcome_unknown,
 }

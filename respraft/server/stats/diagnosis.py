@@ -15,6 +15,7 @@ from respraft.config.values import MIB
 from respraft.engine.long_commands import WRITE
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
+from respraft.replica.health import LOG
 from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
 from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, NodeView
 
@@ -192,7 +193,22 @@ def _full_disks(cluster: Cluster) -> Iterator[str]:
         else:
             yield (
                 f"{begin} was nearly full when the node last reported. Without the node, this ends by itself "
-                "within a minute. Make room on its disk before you start it."
+                "within seconds. Make room on its disk before you start it."
+            )
+
+
+def _hanging_disks(cluster: Cluster, *, stops_writes: bool) -> Iterator[str]:
+    """Name disks that hang. Writes stop if that of the leader does, or if too few logs can be written."""
+    stalled = [node for node in cluster.nodes if node.stall]
+    writers = [node for node in cluster.voters if node.takes_part and node.stall != LOG]
+    if stops_writes == (
+        len(writers) < cluster.majority or any(node.id == cluster.leader for node in stalled)
+    ):
+        for node in stalled:
+            yield (
+                f"The disk of node {node.id} hangs: its {node.stall} cannot be written. "
+                f"{'No other node can take over' if stops_writes else 'The other nodes serve the clients'}. "
+                "Check the disk (dmesg, iostat). The node comes back by itself when the disk answers."
             )
 
 
@@ -354,7 +370,7 @@ def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
             f"Only {node.disk_free_bytes // MIB} MiB are free on the disk of node {node.id}. If it gets "
             "full, the cluster refuses commands that add data. Make room on this disk, or delete keys."
         )
-    if node.fsync_ms > SLOW_FSYNC_MS:
+    if node.fsync_ms > SLOW_FSYNC_MS and not node.stall:
         yield (
             f"The disk of node {node.id} is slow: a write takes {node.fsync_ms:.0f} ms. Clients wait for it "
             "if another disk is slow or another node fails. Look for programs that use this disk (`iotop`). "
@@ -409,9 +425,11 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.DOWN, _no_quorum),
+    (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
     (Weight.NO_WRITES, _full_disks),
     (Weight.NO_WRITES, lambda cluster: _long_write(cluster, refuses=True)),
     (Weight.SOME_WRITES, _refusing_nodes),
+    (Weight.WARNING, lambda cluster: _hanging_disks(cluster, stops_writes=False)),
     (Weight.WARNING, _data),
     (Weight.WARNING, lambda cluster: cluster.links),
     (Weight.WARNING, _absences),

@@ -99,8 +99,8 @@ LEADER_CHANGES: Final = Counter(
 LEADER_TRANSFERS: Final = Counter(
     "respraft_handovers_total",
     "Number of times that this leader began a leadership transfer (begun), and that another node then led "
-    "(done). This happens with RAFT.TRANSFER_LEADER, and when a leader is stopped. If done is lower than "
-    "begun, a successor did not answer in time.",
+    "(done). This happens with RAFT.TRANSFER_LEADER, and when a leader is stopped or its disk is bad. If "
+    "done is lower than begun, a successor did not answer in time.",
     ["outcome"],
     registry=REGISTRY,
 )
@@ -369,6 +369,11 @@ DISK_DEAD_BYTES: Final = Gauge(
     "respraft_disk_dead_bytes",
     "Estimated size of deleted and overwritten data that the state's files still have, before compression. "
     "The node frees it by itself.",
+    registry=REGISTRY,
+)
+DISK_STALLED: Final = Gauge(
+    "respraft_disk_stalled",
+    "1 while the log or the state of this node cannot be written, because its disk hangs.",
     registry=REGISTRY,
 )
 DISK_FREE_BYTES: Final = Gauge(

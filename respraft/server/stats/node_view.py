@@ -60,6 +60,8 @@ class NodeView:
     disk_free_bytes: int = 1 << 60
     disk_full: bool = False
     """Whether the cluster refuses new data because this disk is nearly full."""
+    stall: str = ""
+    """What it cannot write, because its disk hangs: "log" or "state"."""
     reply_ms: float = 0.0
     version: str = ""
     data_differs: bool = False
@@ -106,4 +108,6 @@ class NodeView:
     @property
     def summary(self) -> str:
         """What the node does, in a word or two."""
+        if self.stall:
+            return "disk hangs"
         return self.state if self.state != UP else self.role if self.leader else "no leader"

@@ -21,6 +21,7 @@ from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import NOBODY, Index, NodeId, Term
 from respraft.raft.ready import RaftStatus, Role
 from respraft.replica.conf_change import next_id, outcome_of
+from respraft.replica.health import Health
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
 from respraft.server.stats.disk import free_bytes_of
@@ -69,6 +70,8 @@ class MemberStatus:
     """How many attempts failed."""
     last_conn_secs: int | None
     """Seconds since the last connection was made; None if there was none."""
+    problem: str = ""
+    """Why clients should not use it, although it is connected (`Health.problem_of`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +135,8 @@ class NodeStatus:
     """Batches that were sent to a leader on another node since the start."""
     proxy_outstanding_reqs: int
     """Batches that were sent to a leader and are not applied yet."""
+    stall: str = ""
+    """What this node cannot write, because its disk hangs: "log" or "state"."""
     long_commands: tuple[LongCommand, ...] = ()
     """The long write, and the oldest long reads of this node."""
     link_failures: tuple[LinkFailure, ...] = ()
@@ -203,7 +208,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
     raft = state.raft
     log = node.log_store.status()
     peers = node.network.status()
-    members = _members(raft, peers, node.node_id)
+    members = _members(raft, peers, replica.health)
     leader = next((member.client for member in members if member.id == raft.leader), None)
     return NodeStatus(
         node_id=node.node_id,
@@ -241,6 +246,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         snapshots_received=replica.counters.snapshots_installed,
         proxy_reqs=replica.counters.forwards_sent,
         proxy_outstanding_reqs=0 if raft.role is Role.LEADER else state.outstanding,
+        stall=state.stall,
         long_commands=tuple(long_commands_of(state)[:LONG_COMMANDS_SHOWN]),
         link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
         peer_tls=node.config.peer.tls,
@@ -263,6 +269,7 @@ def view_of(status: NodeStatus) -> NodeView:
         clock_step_ms=status.clock_step_ms,
         disk_free_bytes=status.disk_free_bytes,
         disk_full=status.disk_full,
+        stall=status.stall,
         version=VERSION,
         data_differs=status.data_differs,
         unloadable_items=status.unloadable_items,
@@ -291,6 +298,8 @@ def readiness(replica: Replica) -> tuple[bool, str]:
     raft = state.raft
     if state.refused:
         return False, f"refused by the cluster: {state.refused}"
+    if state.stall:
+        return False, f"its disk hangs: the {state.stall} cannot be written"
     if state.state_is_wrong:
         return False, "its data differs from that of the majority; waits for the data of the leader"
     if state.loading:
@@ -309,12 +318,12 @@ def readiness(replica: Replica) -> tuple[bool, str]:
 
 
 def _members(
-    raft: RaftStatus, peers: Mapping[NodeId, PeerStatus], node_id: NodeId
+    raft: RaftStatus, peers: Mapping[NodeId, PeerStatus], health: Health
 ) -> tuple[MemberStatus, ...]:
     if raft.configuration is None:
         return ()
     progress = {peer.id: peer.match_index for peer in raft.peers}
-    progress[node_id] = raft.stable_index
+    progress[raft.id] = raft.stable_index
     members = []
     for member in raft.configuration.members:
         peer = peers.get(member.id)
@@ -327,10 +336,11 @@ def _members(
                 voter=raft.configuration.is_voter(member.id),
                 becoming=_becoming(raft.configuration, member),
                 match_index=progress.get(member.id),
-                connected=member.id == node_id or (peer is not None and peer.connected),
+                connected=member.id == raft.id or (peer is not None and peer.connected),
                 conn_oks=peer.dial_oks if peer is not None else 0,
                 conn_errors=peer.dial_errors if peer is not None else 0,
                 last_conn_secs=int(age_s) if age_s >= 0 else None,
+                problem=health.problem_of(member.id),
             )
         )
     return tuple(members)

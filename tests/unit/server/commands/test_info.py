@@ -187,6 +187,7 @@ def test_the_raft_section_has_the_names_of_redisraft() -> None:
         "raft_file_size": "12345",
         "raft_disk_free_bytes": "5000000000",
         "raft_disk_full": "no",
+        "raft_stall": "no",
         "raft_data_differs": "no",
         "raft_unloadable_items": "0",
         "raft_clock_ms": "1700000000123",

@@ -1,0 +1,114 @@
+"""Probes show whether the disks of the log and of the state work, also while no client writes.
+
+A probe overwrites a few bytes of a file, and syncs them. The file has no name, so it leaves nothing behind.
+The two directories may be on different disks, so each has a thread. `replica/health.py` learns when a probe
+begins and ends, and judges.
+
+A flush of the state may take long on a healthy host, so its duration says nothing. Its files tell more: the
+probe of the state also waits while a flush is under way and none of them changes.
+
+A probe that fails counts as ended. A disk that returns errors stops the node at its next real write.
+"""
+
+import asyncio
+import contextlib
+import os
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from respraft.replica.health import LOG, STATE, Health
+
+PAUSE_S: Final = 0.5
+"""Between two probes of a directory."""
+
+FILES_LOOK_S: Final = 0.1
+"""How often the files of a flush are compared."""
+
+NAP_S: Final = 0.001
+
+
+class DiskProbes:
+    """Create it on the event loop."""
+
+    def __init__(self, health: Health, *, log: Path, state: Path, flush: Callable[[], int]) -> None:
+        """Probe nothing before `start`.
+
+        Args:
+            health: Is told of the probes, on the event loop.
+            log: The directory of the log.
+            state: The directory that has a directory for each state.
+            flush: Returns the number of the flush of the state that is under way, or 0. Called on a thread.
+        """
+        self._health = health
+        self._directories = {LOG: log, STATE: state}
+        self._flush = flush
+        self._loop = asyncio.get_running_loop()
+        self._stopped = threading.Event()
+
+    def start(self) -> None:
+        """Start the threads."""
+        for part in self._directories:
+            threading.Thread(
+                target=self._run, args=(part,), name=f"respraft-probe-{part}", daemon=True
+            ).start()
+
+    def stop(self) -> None:
+        """Let the threads end. This does not wait for them, because they may hang."""
+        self._stopped.set()
+
+    def _run(self, part: str) -> None:
+        with contextlib.suppress(RuntimeError):  # The event loop is closed.
+            while not self._stopped.wait(PAUSE_S):
+                try:
+                    self._probe_until_stopped(part)
+                except OSError:
+                    self._loop.call_soon_threadsafe(self._health.probe_ended, part, 0)
+
+    def _probe_until_stopped(self, part: str) -> None:
+        tell, health = self._loop.call_soon_threadsafe, self._health
+        tell(health.probe_began, part)
+        with tempfile.TemporaryFile(dir=self._directories[part], buffering=0) as file:
+            while True:
+                tell(health.probe_ended, part, _probe(file.fileno()))
+                if part == STATE and self._flush():
+                    tell(health.probe_began, part)
+                    self._wait_for_progress()
+                    tell(health.probe_ended, part, 0)
+                if self._stopped.wait(PAUSE_S):
+                    return
+                tell(health.probe_began, part)
+
+    def _wait_for_progress(self) -> None:
+        """Wait until the present flush ends, or a file of the state changes."""
+        directory, flush = self._directories[STATE], self._flush()
+        files = _sizes_in(directory)
+        while flush and not self._stopped.wait(FILES_LOOK_S):
+            if self._flush() != flush or _sizes_in(directory) != files:
+                return
+
+
+def _probe(descriptor: int) -> int:
+    """Write and sync. Return how many microseconds the disk has taken. Raises OSError.
+
+    After each of the two calls, this thread waits for a processor and for the GIL. That would make the disk
+    of a busy node look slow. A nap shows how long this wait is.
+    """
+    begin_s = time.monotonic()
+    time.sleep(NAP_S)
+    awake_s = time.monotonic()
+    os.pwrite(descriptor, b"%20d" % time.monotonic_ns(), 0)
+    os.fdatasync(descriptor)
+    took_s = time.monotonic() - awake_s - 2 * (awake_s - begin_s - NAP_S)
+    return max(0, int(took_s * 1e6))
+
+
+def _sizes_in(directory: Path) -> dict[Path, int]:
+    sizes = {}
+    for path in directory.glob("*/*"):
+        with contextlib.suppress(FileNotFoundError):
+            sizes[path] = path.stat().st_size
+    return sizes
