@@ -20,7 +20,7 @@ from tests.chaos.ledger import RUNAWAY
 from tests.chaos.proxy import FREE, Rule
 from tests.chaos.world import END_S, World
 from tests.integration.clocks import set_clock
-from tests.integration.injection import injected
+from tests.integration.injection import hanging, injected
 from tests.support.processes import fork_servers_of, workers_of
 
 Fault = Callable[[World], None]
@@ -113,6 +113,15 @@ def slow_disk(world: World) -> None:
             pid = world.cluster.pid(number)
             stack.enter_context(injected(pid, f"fdatasync:delay_enter={delay_us}"))
         world.pause(1, 4)
+
+
+def hanging_disk(world: World) -> None:
+    """No fdatasync of a node returns for up to 6 s."""
+    with world.claim(leader=world.rng.random() < 0.5) as chosen, world.hurting(*chosen):
+        for number in chosen:
+            with hanging(world.cluster.pid(number)):
+                world.pause(1, 6)
+            world.pause(2, 2)  # It refuses clients until it trusts its disk again.
 
 
 def broken_disk(world: World) -> None:
@@ -339,7 +348,7 @@ FAULTS: Final[tuple[Fault, ...]] = (
     *(kill, kill, terminate, stop_and_go, stop_and_go),
     *(hand_over, flush, lost_disk, flipped_bit, grow_and_shrink, move, starve, little_room, restart_all),
     *(part, part, flicker, clock_jump),
-    *(slow_disk, slow_disk, broken_disk, full_disk),
+    *(slow_disk, slow_disk, hanging_disk, broken_disk, full_disk),
     *(kill_workers, kill_workers, runaway),
 )
 """Frequent faults are there several times."""
@@ -353,5 +362,5 @@ def possible(world: World) -> list[Fault]:
     if not world.clocks:
         impossible.add(clock_jump)
     if shutil.which("strace") is None:
-        impossible |= {slow_disk, broken_disk, full_disk}
+        impossible |= {slow_disk, hanging_disk, broken_disk, full_disk}
     return [fault for fault in FAULTS if fault not in impossible]
