@@ -43,7 +43,7 @@ from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime import supervision
 from respraft.server.server import Server
 from respraft.server.stats import metrics
-from respraft.server.stats.disk import DiskWatch
+from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
 from respraft.server.stats.status import readiness
@@ -190,7 +190,8 @@ async def _start(
         config.storage,
         node_id=lambda: node.node_id,
         submit=node.submit,
-        is_disk_full=node.machine.is_disk_full,
+        reported=node.machine.reported_disks,
+        is_gone=partial(is_gone, node.replica),
         write_ms=lambda: node.log_store.status().fsync_us_recent / 1000,
     )
     watching = asyncio.create_task(disk.run())

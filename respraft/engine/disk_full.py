@@ -4,7 +4,7 @@ Every node executes every write, so one full disk would stop that node. A node w
 this through the log, repeatedly (`server/stats/disk.py`). Then all nodes refuse the same commands: those with
 the flag DENY_OOM, as Redis does at `maxmemory`. Reads and deletions go on.
 
-A report expires by the log's time. So the refusals also end if that node is gone.
+If that node is gone, the leader ends its report. Besides, a report expires by the log's time.
 """
 
 from typing import Final

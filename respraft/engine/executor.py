@@ -38,7 +38,7 @@ from respraft.engine.definition import (
     Definition,
     Kind,
 )
-from respraft.engine.disk_full import full_node
+from respraft.engine.disk_full import NO_ROOM, full_node
 from respraft.engine.effects import KEY_READS, PLACE_BITS
 from respraft.engine.entry_reads import EntryReads
 from respraft.engine.multi import (
@@ -260,9 +260,10 @@ class Executor:
     def _end(self, definition: Definition, args: Args, caller: Caller, reply: Reply) -> None:
         """Count the call, and charge the entry or the turn. `Meter.count` times calls of clients later."""
         meter = self._meter
+        counted = self.resolver.named(args) if definition is NO_ROOM else definition
         if caller is _CLIENT:
             self._keyspace.journal.clear()
-            meter.count_failure(definition, reply)
+            meter.count_failure(counted, reply)
             if meter.has_tentative:
                 meter.settle()
             if self.context.is_write:
@@ -273,10 +274,10 @@ class Executor:
             if is_heavy:
                 meter.heavy.append(args)
         elif caller is _MULTI:
-            meter.count_nested_failure(definition, reply)
+            meter.count_nested_failure(counted, reply)
             self.budget.keep_reply()
         elif caller is _SCRIPT and not definition.flags & UNMETERED:
-            meter.count_script_call(definition, reply)
+            meter.count_script_call(counted, reply)
 
     def _fail(self, definition: Definition, error: Exception, caller: Caller) -> ReplyError:
         """Undo a command that has raised an exception. Return its reply, or raise if its caller must fail."""

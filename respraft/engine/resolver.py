@@ -98,6 +98,13 @@ class Resolver:
             return _MALFORMED
         return NO_ROOM if self.is_disk_full and adds_data(definition) else definition
 
+    def named(self, args: Args) -> Definition:
+        """Return the command or subcommand whose place NO_ROOM has taken."""
+        definition = self._lookup(args[0]) or NO_ROOM
+        if definition.subcommands and len(args) > 1:
+            return definition.subcommands.get(args[1].upper(), definition)
+        return definition
+
     def find(self, args: Args) -> Definition | None:
         """Do what `definition` does, but return None for an unknown command."""
         definition = self.definition(args)

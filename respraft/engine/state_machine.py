@@ -365,6 +365,10 @@ class KeyspaceMachine:
         node = full_node(self._keyspace.shortages, log_time_ms)
         return () if node is None else (int(node),)
 
+    def reported_disks(self) -> list[int]:
+        """Return the nodes for which `is_disk_full` holds, also if their reports have expired."""
+        return [int(name) for name in self._keyspace.shortages.names() if name.isdigit()]
+
     def next_expiry(self) -> int | None:
         """Return the earliest expire time in the keyspace. It may be too early, and is never too late."""
         return self._keyspace.next_expiry()

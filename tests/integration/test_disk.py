@@ -28,6 +28,13 @@ def test_all_nodes_refuse_data_while_one_has_little_room(make_cluster: ClusterFa
         assert "is nearly full" in cluster.log_text(1)
         advice = respraft("status", address(cluster, 2)).stdout
         assert "refuses commands that add data, because the disk of node 1" in " ".join(advice.split())
+        cluster.kill(1)
+        eventually(
+            lambda: "the full disk of node 1 no longer counts" in cluster.log_text(2) + cluster.log_text(3)
+        )
+        eventually(lambda: not is_refused())
+        cluster.start(1)
+        eventually(is_refused)
         cluster.stop(1)
         cluster.configure(1, storage={})
         cluster.start(1)

@@ -3,12 +3,15 @@
 Below `storage.free_bytes_warn`, the log has a warning. Below `storage.free_bytes_min`, the node tells all
 nodes that they must execute no more commands that add data (`engine/disk_full.py`). If the disk becomes slow
 or fast again, the log has a line.
+
+The leader ends the report of a node that has been gone for `GONE_S`. If that node returns with a full disk,
+it finds its report missing, and repeats it.
 """
 
 import asyncio
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -16,12 +19,17 @@ from respraft.config import StorageConfig
 from respraft.engine.disk_full import LASTS_MS
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.health import LOG, SILENT
+from respraft.replica.replica import Replica
 from respraft.server.stats.diagnosis import SLOW_FSYNC_MS
 
 CHECK_S: Final = 1.0
 
 RENEW_S: Final = LASTS_MS / 3000
 """How often a node repeats that it has little room."""
+
+GONE_S: Final = 2.0
+"""A report outlasts a broken link and a quick restart."""
 
 ENOUGH: Final = 1.25
 """A node has room again if its free space is `storage.free_bytes_min` times this."""
@@ -36,7 +44,8 @@ class DiskWatch:
         config: StorageConfig,
         *,
         node_id: Callable[[], int],
-        is_disk_full: Callable[[int], bool],
+        reported: Callable[[], Sequence[int]],
+        is_gone: Callable[[int], bool],
         submit: Callable[[CommandGroup], Refusal | None],
         write_ms: Callable[[], float],
         free_bytes: Callable[[Path], int] | None = None,
@@ -47,7 +56,8 @@ class DiskWatch:
             path: The data directory.
             config: The limits.
             node_id: Returns the id of this node.
-            is_disk_full: Returns whether the state says that the disk of a node is nearly full.
+            reported: Returns the nodes of which the state says that their disks are nearly full.
+            is_gone: Returns whether this node leads, and a node takes no part in the cluster.
             submit: Brings a command into the log.
             write_ms: Returns how long most of the last writes to the log have taken.
             free_bytes: Returns the free space of the disk with a path.
@@ -55,7 +65,9 @@ class DiskWatch:
         self._path = path
         self._config = config
         self._node_id = node_id
-        self._is_disk_full = is_disk_full
+        self._reported = reported
+        self._is_gone = is_gone
+        self._gone_s: dict[int, float] = {}  # Reported nodes that are gone, and since when.
         self._submit = submit
         self._write_ms = write_ms
         self._free_bytes = free_bytes or free_bytes_of
@@ -87,9 +99,15 @@ class DiskWatch:
             )
         elif free >= ENOUGH * self._config.free_bytes_warn:
             self._warned = False
+        own, reported = self._node_id(), self._reported()
+        self._gone_s = {each: self._gone_s.get(each, now_s) for each in reported if self._is_gone(each)}
+        gone = [each for each, since_s in self._gone_s.items() if now_s - since_s >= GONE_S]
         if self._waits:
             return
-        if free < least and (self._was_refused or now_s - self._told_s >= RENEW_S):
+        if gone:
+            _log.info("the full disk of node %d no longer counts, because the node is gone", gone[0])
+            self._tell(b"END", gone[0])
+        elif free < least and (self._was_refused or own not in reported or now_s - self._told_s >= RENEW_S):
             if not self._told_s:
                 _log.error(
                     "the disk of %s is nearly full: the cluster refuses commands that add data until %d MiB "
@@ -98,11 +116,11 @@ class DiskWatch:
                     int(ENOUGH * least) >> 20,
                 )
             self._told_s = now_s
-            self._tell(b"BEGIN")
-        elif free >= ENOUGH * least and self._is_disk_full(self._node_id()):
+            self._tell(b"BEGIN", own)
+        elif free >= ENOUGH * least and own in reported:
             _log.info("the disk of %s has room again", self._path)
             self._told_s = 0.0
-            self._tell(b"END")
+            self._tell(b"END", own)
 
     def answer(self, answer: Answer) -> None:
         """Take the reply. If the command was not executed, `check` soon repeats it."""
@@ -125,9 +143,19 @@ class DiskWatch:
             self._slow = False
             _log.info("the disk of %s is fast again: a write to the log takes %.0f ms", self._path, took_ms)
 
-    def _tell(self, subcommand: bytes) -> None:
-        command = [b"SHORTAGE", subcommand, b"%d" % self._node_id()]
+    def _tell(self, subcommand: bytes, node_id: int) -> None:
+        command = [b"SHORTAGE", subcommand, b"%d" % node_id]
         self._waits = self._submit(CommandGroup(self, 0, [command], [], 0)) is None
+
+
+def is_gone(replica: Replica, node_id: int) -> bool:
+    """Tell whether this node leads, and another one is removed, down, or unable to write to its log."""
+    if not replica.leading.active or node_id == replica.identity.node_id:
+        return False
+    configuration = replica.status().raft.configuration
+    is_member = configuration is not None and configuration.member(node_id) is not None
+    is_linked = node_id in replica.membership.linked
+    return not (is_member and is_linked) or replica.health.problem_of(node_id) in (LOG, SILENT)
 
 
 def free_bytes_of(path: Path) -> int:

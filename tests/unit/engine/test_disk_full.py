@@ -28,6 +28,13 @@ def test_commands_that_add_data_are_refused(keyspace: Keyspace, line: str) -> No
     assert keyspace("DBSIZE") == 1
 
 
+def test_a_refusal_counts_as_a_failed_call_of_its_command(keyspace: Keyspace) -> None:
+    for line in ("SET new x", "XGROUP CREATE s g 0", "EVAL \"return redis.pcall('lpush','l',1)\" 0"):
+        keyspace(line)
+    failed = {name: each.failed for name, each in keyspace.machine.meter.usage().items() if each.failed}
+    assert failed == {"set": 1, "xgroup|create": 1, "lpush": 1, "eval": 1}
+
+
 def test_reads_and_deletions_go_on(keyspace: Keyspace) -> None:
     assert keyspace("GET old") == b"x"
     assert keyspace("EXPIRE old 100") == 1

@@ -7,7 +7,7 @@ import pytest
 from respraft.config import StorageConfig
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
-from respraft.server.stats.disk import RENEW_S, DiskWatch
+from respraft.server.stats.disk import GONE_S, RENEW_S, DiskWatch
 
 LEAST = 100 << 20
 
@@ -18,12 +18,14 @@ class Node:
         self.write_ms = 1.0
         self.said: list[bytes] = []
         self.refusal: Refusal | None = None
-        self.is_disk_full = False
+        self.reported: set[int] = set()
+        self.gone: set[int] = set()
         self.watch = DiskWatch(
             Path("/data"),
             StorageConfig(free_bytes_min=LEAST, free_bytes_warn=2 * LEAST),
             node_id=lambda: 7,
-            is_disk_full=lambda _: self.is_disk_full,
+            reported=lambda: sorted(self.reported),
+            is_gone=self.gone.__contains__,
             submit=self.submit,
             write_ms=lambda: self.write_ms,
             free_bytes=lambda _: self.free,
@@ -31,7 +33,8 @@ class Node:
 
     def submit(self, group: CommandGroup) -> Refusal | None:
         self.said += [b" ".join(command) for command in group.writes]
-        self.is_disk_full = b"BEGIN" in self.said[-1]
+        [(_, subcommand, node_id)] = group.writes
+        (self.reported.add if subcommand == b"BEGIN" else self.reported.discard)(int(node_id))
         return self.refusal
 
     def check(self, now_s: float, free: int) -> list[bytes]:
@@ -51,6 +54,26 @@ def test_a_node_with_little_room_repeats_it_until_there_is_enough() -> None:
     assert node.check(130, LEAST + 1) == [], "it needs some more, so that it does not change its mind at once"
     assert node.check(131, 2 * LEAST) == [b"SHORTAGE END 7"]
     assert node.check(132, 2 * LEAST) == []
+
+
+def test_the_leader_ends_the_report_of_a_node_that_stays_away() -> None:
+    node = Node()
+    node.reported.update((2, 3))
+    node.gone.add(2)
+    assert node.check(100, 2 * LEAST) == []
+    node.gone.clear()
+    assert node.check(101, 2 * LEAST) == []
+    node.gone.add(2)
+    assert node.check(110, 2 * LEAST) == []
+    assert node.check(110 + GONE_S, 2 * LEAST) == [b"SHORTAGE END 2"]
+    assert node.check(120, 2 * LEAST) == []
+
+
+def test_a_node_repeats_a_report_that_the_leader_has_ended() -> None:
+    node = Node()
+    assert node.check(100, 0) == [b"SHORTAGE BEGIN 7"]
+    node.reported.clear()
+    assert node.check(101, 0) == [b"SHORTAGE BEGIN 7"]
 
 
 def test_it_waits_for_the_answer() -> None:
