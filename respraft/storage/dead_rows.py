@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from respraft.storage.state_batches import Block
 
-SAMPLES: Final = 64
+SAMPLES: Final = 32
 """So many rows of a kind are all read. Then the distance between samples grows with the number of rows."""
 
 SAMPLE_BYTES: Final = 256 << 10
@@ -21,7 +21,7 @@ SAMPLE_DISTANCE_MAX: Final = 32
 """The distance also grows by one with so many bytes that were read, up to this limit."""
 
 BLOCK_ROWS_MIN: Final = 32
-"""A block with so many rows always has a sample."""
+"""A block with so many rows has a sample, unless it lies among the keys of the last one."""
 
 ROW_BYTES: Final = 8
 """What a file has for a row besides its key and its value."""
@@ -97,11 +97,13 @@ class Survey:
     def _sample(self, keys: Sequence[bytes], deleted: bool) -> None:
         name, count = (keys[0][:1], deleted), len(keys)
         kind = self._kinds.get(name) or self._kinds.setdefault(name, _Kind())
-        if kind.skipped >= count and count < BLOCK_ROWS_MIN:
-            kind.samples[-1].count += count
-            kind.skipped -= count
-            kind.rows += count
-            return
+        if kind.skipped >= count:
+            last = kind.samples[-1]
+            if count < BLOCK_ROWS_MIN or last.low <= keys[0] <= last.high:
+                last.count += count
+                kind.skipped -= count
+                kind.rows += count
+                return
         low, high, at = min(keys), max(keys), 0
         while at < count:
             large = not kind.samples or kind.samples[-1].size > LARGE_BYTES
