@@ -16,10 +16,18 @@ import msgspec
 
 from respraft.compat import VERSION_OF_LEVEL
 from respraft.config.values import parse_address
-from respraft.monitoring.node_reports import FRESH_S
 from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, ServerStopped
 from respraft.peer.failure import Cause
-from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, LongCommand, NodeView
+from respraft.server.stats.node_view import (
+    CONNECTED,
+    FRESH_S,
+    REFUSING,
+    SILENT,
+    STOPPED,
+    UP,
+    LongCommand,
+    NodeView,
+)
 
 SILENCE_S: Final = 3.0
 """A node that needs longer for a reply is not reached."""

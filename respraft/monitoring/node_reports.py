@@ -17,11 +17,8 @@ from respraft.node.interface import BusReceiver
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import COUNT_MAX, Index, NodeId
 from respraft.server.runtime.bus import Send
-from respraft.server.stats.node_view import CONNECTED, SILENT, STOPPED, NodeView
+from respraft.server.stats.node_view import CONNECTED, FRESH_S, SILENT, STOPPED, NodeView
 from respraft.server.stats.status import MemberStatus
-
-FRESH_S: Final = 4.0
-"""A node whose last report is older than this does not answer."""
 
 CLOCK_SAMPLES: Final = 5
 """A report that arrives late makes its sender's clock look slow. So only the fastest of the last few

@@ -35,8 +35,7 @@ from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge, level_of
-from respraft.server.stats.link_findings import LinkFindings
-from respraft.server.stats.node_view import SILENT, NodeView
+from respraft.server.stats.node_view import NodeView
 from respraft.server.stats.status import NodeStatus, readiness
 
 PERIOD_S: Final = 1.0
@@ -186,15 +185,6 @@ class StatusPage:
             verdict = judge(nodes)
         else:
             verdict = Verdict(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
-        explained = LinkFindings(nodes).nodes
-        silent = [node.id for node in nodes if node.state == SILENT]
-        if silent and verdict.weight is Weight.DOWN:
-            missing = " or node ".join(map(str, silent))
-            broken = "" if explained.issuperset(silent) else " the network between them is broken, and"
-            verdict.findings.append(
-                f"This is what node {status.node_id} sees. If node {missing} runs,{broken} the others may "
-                "serve clients: look at their pages."
-            )
         last_index = end_of_log(nodes)
         return Figures(
             cluster=status.cluster_id if everything else "",

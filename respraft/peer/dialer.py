@@ -186,7 +186,9 @@ class Dialer(Generic[M]):
             self._dial_after(0.0 if outdated else self._backoff.after_loss(up_s))
             self._receiver.on_link_down(self._peer, by_peer=link.ended_by_peer)
         else:
-            self.cause = cause_of_end(link.refusal, broken=link.broken, dropped=link.dropped)
+            self.cause = cause_of_end(
+                link.refusal, broken=link.broken, dropped=link.dropped, encrypted=link.encrypted
+            )
             self._attempt_failed(link.reason, link.refusal)
         if link.refusal is not None and link.refusal.by_peer:
             self._receiver.on_refused(self._peer, objection_of(link.refusal))

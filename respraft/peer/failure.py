@@ -25,6 +25,7 @@ class Cause(StrEnum):
     TLS = "tls"
     CERTIFICATE_EXPIRED = "certificate_expired"  # That of the peer. Also if it is not valid yet.
     CERTIFICATE_UNTRUSTED = "certificate_untrusted"
+    CERTIFICATE_REFUSED = "certificate_refused"  # That of this node. The peer does not say why.
 
 
 _CAUSE_OF_CODE: Final = {
@@ -47,13 +48,15 @@ def cause_of_error(error: OSError) -> Cause:
     return Cause.CLOSED if isinstance(error, ConnectionResetError) else Cause.NO_ANSWER
 
 
-def cause_of_end(refusal: Refusal | None, *, broken: bool, dropped: bool) -> Cause:
+def cause_of_end(refusal: Refusal | None, *, broken: bool, dropped: bool, encrypted: bool) -> Cause:
     """Return why a connection has ended in its handshake. The arguments are attributes of its `Link`."""
     if refusal is not None:
         return cause_of_refusal(refusal)
     if broken:
         return Cause.NOT_A_NODE
-    return Cause.CLOSED if dropped else Cause.NO_ANSWER
+    if not dropped:
+        return Cause.NO_ANSWER
+    return Cause.CERTIFICATE_REFUSED if encrypted else Cause.CLOSED
 
 
 def cause_of_refusal(refusal: Refusal) -> Cause:

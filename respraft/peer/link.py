@@ -103,6 +103,8 @@ class Link(asyncio.Protocol):
         self.dropped = False
         """The connection has ended, and neither by this node nor by a timeout. With TLS, that is all that a
         node learns if the peer does not accept its certificate."""
+        self.encrypted = False
+        """The connection has completed a TLS handshake."""
         self.remote = ""
         """The peer's host, for the log."""
         self.ended = False
@@ -168,6 +170,7 @@ class Link(asyncio.Protocol):
             self._transport.abort()
             return
         self.remote = str((transport.get_extra_info("peername") or ("an unknown host",))[0])
+        self.encrypted = transport.get_extra_info("ssl_object") is not None
         _set_socket_options(transport.get_extra_info("socket"), self._config)
         loop = asyncio.get_running_loop()
         self._deadline = loop.call_later(self._config.handshake_timeout_ms / 1000, self._on_deadline)

@@ -13,6 +13,7 @@ from typing import Final
 
 from respraft.config.values import MIB
 from respraft.engine.long_commands import WRITE
+from respraft.peer.failure import Cause
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
@@ -60,6 +61,8 @@ _REFUSALS: Final = {
 }
 """Why a node that knows a leader refuses its clients, by `NodeView.refusal`."""
 
+_WITHOUT_LOG: Final = ("joining", "refused")
+
 _RECOVER: Final = (
     " Only if they are lost for ever, see `respraft recover`. It is dangerous: it can lose acknowledged "
     "writes, and if these nodes still run behind a broken network, it splits the cluster in two."
@@ -70,6 +73,7 @@ class Weight(IntEnum):
     """How bad a situation is, the worst one first."""
 
     DOWN = auto()
+    CUT_OFF = auto()  # Only a minority is known, and the majority seems to run.
     NO_WRITES = auto()  # All nodes refuse writes, or those that add data.
     SOME_WRITES = auto()  # A node that looks ready refuses writes, or lets them wait.
     WARNING = auto()
@@ -78,6 +82,7 @@ class Weight(IntEnum):
 
 _HEADLINES: Final = {
     Weight.DOWN: "The cluster does not work.",
+    Weight.CUT_OFF: "The nodes that answer serve no clients. The others may.",
     Weight.NO_WRITES: "The cluster refuses writes.",
     Weight.SOME_WRITES: "Not all nodes accept writes.",
     Weight.WARNING: "The cluster works, but something is wrong.",
@@ -121,6 +126,10 @@ class Cluster:
         """How many more voters may fail."""
         # A leader without a quorum steps down. So a leader counts even if the tool knows none of its links.
         self.has_quorum: Final = self.leader != 0 and (self.spare >= 0 or self.leader in unheard)
+        self.silent: Final = {node.id for node in self.voters if node.state == SILENT}
+        self.is_cut_off: Final = not self.has_quorum and len(self.silent & self.links.nodes) >= self.majority
+        self.has_formed: Final = len(nodes) > 1 or all(node.state not in _WITHOUT_LOG for node in nodes)
+        """False if only one node is known, and it has no members."""
 
 
 def judge(nodes: Sequence[NodeView]) -> Verdict:
@@ -151,13 +160,16 @@ def _leader_of(nodes: Sequence[NodeView]) -> tuple[int, int]:
 
 
 def _no_quorum(cluster: Cluster) -> Iterator[str]:
-    if cluster.has_quorum:
+    if cluster.has_quorum or cluster.is_cut_off:
         return
     voters, links = cluster.voters, cluster.links
     up = sum(node.state in (UP, CONNECTED) for node in voters)
     broken = ", ".join(f"{node} and {peer}" for node, peer in _broken_links(cluster, voters))
-    if len(cluster.nodes) == 1 and cluster.nodes[0].state in ("joining", "refused"):
-        yield f"Node {cluster.nodes[0].id} belongs to no cluster yet. A first start needs all members."
+    if not cluster.has_formed:
+        [node] = cluster.nodes
+        peers = [failure.peer for failure in node.link_failures]
+        lacks = f", and it cannot connect to {named(peers)}" if peers else ""
+        yield f"Node {node.id} belongs to no cluster yet. A first start needs all members{lacks}."
     elif up < cluster.majority:
         missing = [node for node in voters if node.state in (SILENT, STOPPED) and node.id not in links.nodes]
         reporters = [node for node in cluster.nodes if node.answers]
@@ -175,6 +187,23 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
             "A majority of the nodes is up, but has no leader. An election takes a second. If this lasts "
             f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
             "network and the firewalls between their peer addresses."
+        )
+
+
+def _cut_off(cluster: Cluster) -> Iterator[str]:
+    if cluster.is_cut_off:
+        yield f"There is no quorum without {named(cluster.silent)}. Ask one of them whether it serves clients."
+
+
+def _one_side(cluster: Cluster) -> Iterator[str]:
+    """Say that the silent nodes may have a quorum of their own."""
+    if not cluster.has_quorum and not cluster.is_cut_off and cluster.silent:
+        seen = [node.id for node in cluster.nodes if node.answers]
+        missing = " or node ".join(map(str, sorted(cluster.silent)))
+        broken = "" if cluster.silent <= cluster.links.nodes else " the network between them is broken, and"
+        yield (
+            f"This is the view of {named(seen)}. If node {missing} runs,{broken} the others may serve "
+            "clients: ask them."
         )
 
 
@@ -260,10 +289,13 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
             f"Node {node.id} does not run: nothing listens at {node.address}.{without} Start it. If it ends "
             "again, the last line of its log says why."
         )
+    elif not cluster.has_formed and all(each.cause != Cause.REFUSED for each in node.link_failures):
+        return  # Its state may stem from a refusal that has ended.
     elif (node.id in cluster.links.nodes and (cut_off or node.state == SILENT)) or (
-        node.id in cluster.links.misconfigured and node.state in ("refused", "joining")
+        node.id in cluster.links.misconfigured and node.state in _WITHOUT_LOG
     ):
-        yield f"Node {node.id} takes no part until it can connect to the other nodes.{without}"
+        if cluster.has_quorum:  # Otherwise nobody knows which side takes part.
+            yield f"Node {node.id} takes no part until it can connect to the other nodes.{without}"
     elif node.state == SILENT:
         yield (
             f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
@@ -318,7 +350,7 @@ def _upgrade(cluster: Cluster) -> Iterator[str]:
             f" Until then, the feature level stays at {level}." if level < max(supported, default=0) else ""
         )
         yield f"An upgrade is unfinished: {versions}. Upgrade the older nodes, one at a time.{stays}"
-    elif 0 < level < min(supported, default=0):
+    elif cluster.has_quorum and 0 < level < min(supported, default=0):
         yield (
             f"An upgrade is unfinished: the feature level is {level}. It rises to {min(supported)} when all "
             "members run this version and are connected to the leader."
@@ -426,6 +458,7 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.DOWN, _no_quorum),
     (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
+    (Weight.CUT_OFF, _cut_off),
     (Weight.NO_WRITES, _full_disks),
     (Weight.NO_WRITES, lambda cluster: _long_write(cluster, refuses=True)),
     (Weight.SOME_WRITES, _refusing_nodes),
@@ -437,6 +470,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _suspects),
     (Weight.WARNING, _weak_nodes),
     (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
+    (Weight.WARNING, _one_side),
     (Weight.NOTE, _long_reads),
     (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
     (Weight.NOTE, _upgrade),

@@ -25,9 +25,10 @@ _OF_BOTH: Final[dict[str, str]] = {
     "RAFT.EVENTS has the error.",
     _TLS_MODES: 'The TLS settings of {nodes} do not match: peer.tls is "required" on one side and "off" on '
     'the other. Use the same value, or "optional" during a change.',
-    Cause.CLOSED: "Connections between {nodes} are accepted and closed at once. Either only one side uses "
-    "TLS (peer.tls), or a TLS certificate has expired or is not trusted, or a proxy has no running node "
-    "behind it. The logs of these nodes say which.",
+    Cause.CLOSED: "Connections between {nodes} are accepted and closed at once. That happens if only one "
+    "side uses TLS: compare peer.tls. Otherwise, a proxy has no running node behind it.",
+    Cause.CERTIFICATE_REFUSED: "A TLS certificate is refused between {nodes}: it has expired, or tls.ca_file "
+    "does not vouch for it. The log of the refusing node says which.",
     Cause.REFUSED: "Connections between {nodes} are refused in the handshake. Their logs say why, and what "
     "to do.",
 }
@@ -45,7 +46,7 @@ _OF_THE_PEER: Final[dict[str, str]] = {
 }
 """Causes that concern the node that is dialled. `nodes` are those that dial it."""
 
-_VAGUE: Final = (Cause.CLOSED, Cause.REFUSED)
+_VAGUE: Final = (Cause.CLOSED, Cause.CERTIFICATE_REFUSED, Cause.REFUSED)
 """These count only if the other node knows no better."""
 
 
@@ -98,7 +99,7 @@ def pair_of(node: int, peer: int) -> Pair:
 
 def named(nodes: Iterable[int]) -> str:
     """Return "node 1", or "nodes 1, 2 and 3"."""
-    *first, last = map(str, sorted(nodes))
+    *first, last = [str(node) for node in sorted(nodes)] or ["?"]
     return f"nodes {', '.join(first)} and {last}" if first else f"node {last}"
 
 

@@ -7,6 +7,9 @@ default that means "nothing is wrong". `Stats.view` fills the fields.
 from dataclasses import dataclass
 from typing import Final
 
+FRESH_S: Final = 4.0
+"""A node whose last report is older than this does not answer."""
+
 UP: Final = "up"
 SILENT: Final = "no answer"
 STOPPED: Final = "not running"

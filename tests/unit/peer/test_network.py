@@ -342,7 +342,8 @@ def test_a_node_knows_what_is_wrong_with_the_certificate_of_a_peer(cause: str, t
         one, two = nodes.networks.values()
         for network in (one, two):
             network.set_peers(nodes.addresses())
-        while (one.status()[2].cause, two.status()[1].cause) != (cause, "closed"):
+        seen_by_peer = "closed" if cause == "closed" else "certificate_refused"
+        while (one.status()[2].cause, two.status()[1].cause) != (cause, seen_by_peer):
             await turns()
 
     run_with_nodes(whole)

@@ -140,6 +140,13 @@ def test_tls_on_one_side_only_is_named() -> None:
     assert judge([*nodes, odd]).findings[0].startswith("The TLS settings of node 3 and nodes 1 and 2")
 
 
+def test_a_node_that_the_others_refuse_does_not_speak_for_them() -> None:
+    alone = failing(replace(NODES[2], leader=0, level=1, level_max=3), Cause.SECRET, 1, 2)
+    verdict = judge([NodeView(1, ""), NodeView(2, ""), alone])
+    assert verdict.headline == "The nodes that answer serve no clients. The others may."
+    assert (len(verdict.findings), verdict.notes) == (2, [])
+
+
 def test_a_new_node_with_a_wrong_secret_is_not_told_to_repair_its_data() -> None:
     findings = judge([failing(replace(NODES[2], state="refused", leader=0), Cause.SECRET, 1, 2)]).findings
     assert "The cluster secrets of node 3 and nodes 1 and 2 differ" in findings[1]
