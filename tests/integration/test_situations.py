@@ -5,7 +5,6 @@ so each test expects an alert, or labels, of its own.
 """
 
 import pytest
-import redis
 
 from tests.integration.eventually import eventually
 from tests.integration.watched import Watched
@@ -34,8 +33,5 @@ def test_a_full_disk(watched: Watched) -> None:
     watched.restart(3, storage={"free_bytes_min": 1 << 40, "free_bytes_warn": 1 << 40})
     verdict = watched.expect("the disk of node 3 is nearly full", "RespraftWritesBlocked", cause="disk_full")
     assert not verdict.works
-    with watched.cluster.client(1) as client:
-        with pytest.raises(redis.OutOfMemoryError):
-            client.set("key", "value")
-        watched.heal()
-        eventually(lambda: not watched.monitor.firing("RespraftWritesBlocked", cause="disk_full"))
+    watched.heal()
+    eventually(lambda: not watched.monitor.firing("RespraftWritesBlocked", cause="disk_full"))

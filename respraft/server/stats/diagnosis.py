@@ -192,7 +192,7 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
 
 def _cut_off(cluster: Cluster) -> Iterator[str]:
     if cluster.is_cut_off:
-        yield f"There is no quorum without {named(cluster.silent)}. Ask one of them whether it serves clients."
+        yield f"There is no quorum without {named(cluster.silent)}. Ask one of them for the status."
 
 
 def _one_side(cluster: Cluster) -> Iterator[str]:
