@@ -183,7 +183,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot connect to peer {{ $labels.peer }} ({{ $labels.cause }})"
           description: >-
-            The cause is a setting, a certificate or a version, and not a firewall. The cluster tolerates one failure
+            The cause is a setting, a name, a certificate or a version, and not a firewall. The cluster tolerates one failure
             fewer. `respraft status` says what to do.
 
       - alert: RespraftUpgradeUnfinished
@@ -293,6 +293,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses client connections"
           description: Raise client.max_clients and the limit for open files, or find out who opens so many connections.
+
+      - alert: RespraftHostProblem
+        expr: respraft_host_problem == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The host of {{ $labels.instance }} puts it at risk ({{ $labels.cause }})"
+          description: >-
+            dns: lookups fail or are slow, so check the names and the name servers. memory: the node can be killed, so
+            raise the memory limit or lower node.memory_bytes.
 
       - alert: RespraftFileDescriptorsLow
         expr: process_open_fds{job=~".*respraft.*"} / process_max_fds > 0.8

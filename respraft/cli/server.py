@@ -22,8 +22,8 @@ from respraft import version
 from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
-from respraft.config import Config
-from respraft.config.memory import fitted, host_bytes
+from respraft.config import MIB, Config
+from respraft.config.memory import fitted, host_bytes, is_small, shortage
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.engine.command_stats import Meter
 from respraft.engine.documentation import published
@@ -98,9 +98,17 @@ def serve(config: Config) -> int:
 
 def _fit_to_host(config: Config) -> Config:
     """Return the configuration within the limits of this process. Raises ConfigError."""
-    config, warning = with_room_for_clients(fitted(config, host_bytes()), shares())
-    if warning:
+    host = host_bytes()
+    config, few_files = with_room_for_clients(fitted(config, host), shares())
+    for warning in filter(None, (few_files, shortage(config, host))):
         _log.warning("%s", warning)
+    if is_small(config.node.memory_bytes):
+        _log.info(
+            "node.memory_bytes is %d MiB, so caches and buffers are small, and a value may have %d bytes "
+            "(client.bulk_bytes_max)",
+            config.node.memory_bytes // MIB,
+            config.client.bulk_bytes_max,
+        )
     return config
 
 

@@ -20,9 +20,24 @@ FULL_SIZE_BYTES: Final = GIB
 """With this much besides `PROCESSES_BYTES`, caches and buffers have their full default sizes. Most of it is
 left for workers."""
 
+IDLE_BYTES: Final = 128 * MIB
+"""What a node takes without a worker, when its smallest caches are full."""
+
+VALUE_COPIES: Final = 24
+"""A stream of large values needs this many times their size: for requests, log entries, messages to peers and
+memtables, and one value for each file that a compaction reads."""
+
 CLIENTS_SHARE: Final = 4
 """The default of `client.output_buffer_bytes_max` is at most this part of the memory. It shrinks less than
 the others, because it also limits the size of one reply."""
+
+BURST_SHARE: Final = 8
+"""The default of `client.in_flight_bytes_hard_max` is at least this part. It is room for many clients that
+write at the same moment."""
+
+LOG_BUFFER_SHARE: Final = 32
+LOG_CACHE_SHARE: Final = 128
+"""A memtable of the log, and the block cache of the log, take at most these parts of a small memory."""
 
 _CACHES: Final = (
     ("storage", "state_write_buffer_bytes"),
@@ -36,10 +51,14 @@ _BUFFERS: Final = (
     ("client", "in_flight_bytes_max"),
     ("raft", "inflight_bytes_max"),
     ("raft", "unwritten_bytes_max"),
+    ("client", "tracking_keys_max"),
 )
-"""They fill up while a disk or a peer is slow."""
+"""They fill up while a disk or a peer is slow, or with some kinds of clients."""
 
 _CLIENTS: Final = ("client", "output_buffer_bytes_max")
+_BURST: Final = ("client", "in_flight_bytes_hard_max")
+_VALUE: Final = ("client", "bulk_bytes_max")
+_REQUEST: Final = ("client", "query_buffer_bytes_max")
 
 
 def host_bytes(root: Path = Path("/")) -> int:
@@ -66,6 +85,32 @@ def default_bytes(host: int, nodes: int = 1) -> int:
     return max(share // MIB * MIB, MEMORY_BYTES_MIN)
 
 
+def is_small(memory: int) -> bool:
+    """Return whether sizes shrink for this `node.memory_bytes`. 0 is no limit."""
+    return 0 < memory < PROCESSES_BYTES + FULL_SIZE_BYTES
+
+
+def files_to_compact(usual: int, memory: int) -> int:
+    """Return how many flushed files RocksDB compacts at once. It holds a block of each, however large."""
+    return usual // 2 if is_small(memory) else usual
+
+
+def shortage(config: Config, host: int) -> str:
+    """Return a warning if a `fitted` configuration needs more memory than the host has; otherwise ""."""
+    memory = config.node.memory_bytes
+    if memory <= host:
+        return ""
+    remedy = (
+        f"A node needs at least {MEMORY_BYTES_MIN // MIB} MiB: raise the limit"
+        if host < MEMORY_BYTES_MIN
+        else "Raise the limit, or lower node.memory_bytes and the caches in [storage]"
+    )
+    return (
+        f"the memory limit of the container or host is {host // MIB} MiB, but the node may use "
+        f"{memory // MIB} MiB (node.memory_bytes), so it can be killed under load. {remedy}"
+    )
+
+
 def fitted(config: Config, host: int) -> Config:
     """Return the configuration with a number for `node.memory_bytes`, and with sizes that fit into it.
 
@@ -75,12 +120,13 @@ def fitted(config: Config, host: int) -> Config:
         ConfigError: The configuration names a memory that is too small for the caches that it names.
     """
     memory = config.node.memory_bytes or default_bytes(host)
-    room = min(memory - PROCESSES_BYTES, FULL_SIZE_BYTES)
-    fitting = {key: _default(key) * room // FULL_SIZE_BYTES for key in (*_CACHES, *_BUFFERS)}
-    fitting[_CLIENTS] = min(_default(_CLIENTS), memory // CLIENTS_SHARE)
+    fitting = _fitting(config, memory)
+    changes: dict[str, dict[str, int]] = {}
     for (section, name), size in fitting.items():
         if _value(config, (section, name)) == _default((section, name)):
-            config = replace(config, **{section: replace(getattr(config, section), **{name: size})})
+            changes.setdefault(section, {})[name] = size
+    for section, sizes in changes.items():
+        config = replace(config, **{section: replace(getattr(config, section), **sizes)})
     larger = [key for key in _CACHES if _value(config, key) > fitting[key]]
     needed = PROCESSES_BYTES + sum(_value(config, key) for key in _CACHES)
     if not config.node.memory_bytes:
@@ -91,6 +137,25 @@ def fitted(config: Config, host: int) -> Config:
             f"{' and '.join(map('.'.join, larger))}. Raise it, or lower or remove these keys"
         )
     return replace(config, node=replace(config.node, memory_bytes=memory))
+
+
+def _fitting(config: Config, memory: int) -> dict[tuple[str, str], int]:
+    """Return the sizes for keys that have their default values. They agree with the other keys."""
+    room = min(memory - PROCESSES_BYTES, FULL_SIZE_BYTES)
+    sizes = {key: _default(key) * room // FULL_SIZE_BYTES for key in (*_CACHES, *_BUFFERS, _BURST)}
+    sizes[_CLIENTS] = min(_default(_CLIENTS), memory // CLIENTS_SHARE)
+    if is_small(memory):
+        in_flight = _explicit(config, ("client", "in_flight_bytes_max"))
+        sizes[_BURST] = max(sizes[_BURST], memory // BURST_SHARE, in_flight)
+        sizes[_VALUE] = (memory - IDLE_BYTES) // VALUE_COPIES // MIB * MIB
+        sizes[_REQUEST] = 2 * max(sizes[_VALUE], _explicit(config, _VALUE))
+    return sizes
+
+
+def _explicit(config: Config, key: tuple[str, str]) -> int:
+    """Return the value of a key; 0 if that is its default."""
+    value = _value(config, key)
+    return value if value != _default(key) else 0
 
 
 def _value(config: Config, key: tuple[str, str]) -> int:

@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Final, Self
 
 from respraft.config import Config
+from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
 from respraft.engine.table import CommandTable
 from respraft.library.adapter import NO_NAME, UserMachine, pieces_of
@@ -92,7 +93,7 @@ class AsyncNode:
         share_what_is_no_state(machine)
         self._fresh = list(pieces_of(machine))
         self._configuration = configuration
-        self._config = _within_open_files(configuration.to_config())
+        self._config = _within_open_files(fitted(configuration.to_config(), host_bytes()))
         self._log_store = log_store
         self._node: ConsensusNode[UserMachine] | None = None
         self._server: Server | None = None

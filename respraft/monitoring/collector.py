@@ -22,7 +22,7 @@ from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.histograms import Buckets
-from respraft.server.stats.node_view import NodeView
+from respraft.server.stats.node_view import HOST_PROBLEMS, NodeView
 from respraft.server.stats.status import Counters, long_commands_of, size_of
 
 _OTHER: Final = "other"
@@ -173,6 +173,8 @@ class Collector:
         metrics.FEATURE_LEVEL.labels("supported").set(view.level_max)
         metrics.WRITES_BLOCKED.labels("disk_full").set(view.takes_part and bool(view.full_disks))
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
+        for cause in HOST_PROBLEMS:
+            metrics.HOST_PROBLEM.labels(cause).set(cause in view.host_problems)
 
     def _set_storage(self) -> None:
         server = self._server

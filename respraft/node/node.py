@@ -376,6 +376,7 @@ class ConsensusNode(Generic[M]):
             path,
             write_buffer_bytes=2 * storage.state_write_buffer_bytes,  # Twice the size: see `write_down`.
             block_cache_bytes=storage.block_cache_bytes,
+            memory_bytes=self.config.node.memory_bytes,
         )
         try:
             check_format(store, path, self.log_store if number == self.log_store.state_number() else None)

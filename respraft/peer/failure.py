@@ -1,9 +1,11 @@
 """Why a link to a peer does not come up. RAFT.STATUS, the metrics and `respraft status` name the cause."""
 
+import errno
 import ssl
 from enum import StrEnum
 from typing import Final
 
+from respraft.net.resolver import LookupFailed
 from respraft.peer.handshake import WRONG_CLUSTER, WRONG_NODE, WRONG_SECRET, WRONG_VERSION, Refusal
 
 _VALIDITY_ERRORS: Final = (9, 10)
@@ -13,6 +15,8 @@ _VALIDITY_ERRORS: Final = (9, 10)
 class Cause(StrEnum):
     """Programs read the values, so they never change."""
 
+    DNS = "dns"  # The name of the peer has no known address.
+    OPEN_FILES = "open_files"  # This process has no free file descriptor.
     NO_ANSWER = "no_answer"
     PORT_CLOSED = "port_closed"
     CLOSED = "closed"  # The connection was accepted, and closed before the end of the handshake.
@@ -38,11 +42,15 @@ _CAUSE_OF_CODE: Final = {
 
 def cause_of_error(error: OSError) -> Cause:
     """Return why no connection was made."""
+    if isinstance(error, LookupFailed):
+        return Cause.DNS
     if isinstance(error, ssl.SSLCertVerificationError):
         expired = error.verify_code in _VALIDITY_ERRORS
         return Cause.CERTIFICATE_EXPIRED if expired else Cause.CERTIFICATE_UNTRUSTED
     if isinstance(error, ssl.SSLError):
         return Cause.TLS
+    if error.errno in (errno.EMFILE, errno.ENFILE):
+        return Cause.OPEN_FILES
     if isinstance(error, ConnectionRefusedError):
         return Cause.PORT_CLOSED
     return Cause.CLOSED if isinstance(error, ConnectionResetError) else Cause.NO_ANSWER

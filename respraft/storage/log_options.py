@@ -10,8 +10,9 @@
 
 from typing import Final
 
-from rocksdict import DBCompressionType, DBRecoveryMode, Options
+from rocksdict import BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options
 
+from respraft.config.memory import LOG_BUFFER_SHARE, LOG_CACHE_SHARE, files_to_compact, is_small
 from respraft.config.open_files import shares
 from respraft.storage.rocksdb import limit_open_files, limit_own_files
 
@@ -23,9 +24,6 @@ WRITE_BUFFERS: Final = 4
 
 WAL_BYTES_MAX: Final = 2 * WRITE_BUFFER_BYTES
 """Approximate limit for all write-ahead logs together. Beyond it, RocksDB flushes the oldest write buffer."""
-
-MEMORY_SHARE: Final = 32
-"""A write buffer takes at most this part of the node's memory."""
 
 LEVEL_0_FILES_COMPACT: Final = 8
 """Flushed write buffers that accumulate before a compaction. Most entries are removed before that."""
@@ -44,15 +42,21 @@ def log_options(memory_bytes: int = 0) -> Options:
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_recycle_log_file_num(0)
     options.set_paranoid_checks(True)
-    options.set_write_buffer_size(min(memory_bytes // MEMORY_SHARE, WRITE_BUFFER_BYTES) or WRITE_BUFFER_BYTES)
+    options.set_write_buffer_size(
+        min(memory_bytes // LOG_BUFFER_SHARE, WRITE_BUFFER_BYTES) or WRITE_BUFFER_BYTES
+    )
     options.set_max_write_buffer_number(WRITE_BUFFERS)
     options.set_max_total_wal_size(WAL_BYTES_MAX)
     options.set_compression_type(DBCompressionType.none())
-    options.set_level_zero_file_num_compaction_trigger(LEVEL_0_FILES_COMPACT)
+    options.set_level_zero_file_num_compaction_trigger(files_to_compact(LEVEL_0_FILES_COMPACT, memory_bytes))
     options.set_level_zero_slowdown_writes_trigger(LEVEL_0_FILES_STOP)
     options.set_level_zero_stop_writes_trigger(LEVEL_0_FILES_STOP)
     options.set_max_background_jobs(BACKGROUND_JOBS)
     limit_open_files(options, shares().log)
     options.set_skip_stats_update_on_db_open(True)
     limit_own_files(options)
+    if is_small(memory_bytes):
+        tables = BlockBasedOptions()
+        tables.set_block_cache(Cache(memory_bytes // LOG_CACHE_SHARE))
+        options.set_block_based_table_factory(tables)
     return options

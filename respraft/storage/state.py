@@ -49,6 +49,7 @@ from rocksdict import (
     WriteOptions,
 )
 
+from respraft.config.memory import files_to_compact
 from respraft.config.open_files import shares
 from respraft.storage.dead_rows import Sample, Survey
 from respraft.storage.directory import sync_directory
@@ -104,7 +105,13 @@ class RocksStateStore(StateStore):
     """A RocksDB database with one column family. Flushing several column families would not be atomic."""
 
     def __init__(
-        self, path: Path, *, write_buffer_bytes: int, block_cache_bytes: int, read_only: bool = False
+        self,
+        path: Path,
+        *,
+        write_buffer_bytes: int,
+        block_cache_bytes: int,
+        read_only: bool = False,
+        memory_bytes: int = 0,
     ) -> None:
         """Open the database in the directory `path`, or create it. `read_only` is for a checkpoint.
 
@@ -124,7 +131,7 @@ class RocksStateStore(StateStore):
         self._write_options = WriteOptions()
         # A property, although the type stubs declare a method.
         self._write_options.disable_wal = True  # type: ignore[method-assign,assignment]
-        options = state_options(write_buffer_bytes, block_cache_bytes)
+        options = state_options(write_buffer_bytes, block_cache_bytes, memory_bytes)
         if read_only:
             options.set_advise_random_on_open(False)  # Long commands read much, so the kernel reads ahead.
             options.set_skip_stats_update_on_db_open(True)
@@ -346,16 +353,16 @@ def _refuse_damage(path: Path) -> None:
         )
 
 
-def state_options(write_buffer_bytes: int, block_cache_bytes: int) -> Options:
-    """Return new options for the database of a state."""
+def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes: int = 0) -> Options:
+    """Return new options for the database of a state. `memory_bytes` is the node's limit, or 0."""
     options = Options(raw_mode=True)
     options.create_if_missing(True)
     options.set_write_buffer_size(write_buffer_bytes)
     options.set_arena_block_size(ARENA_BLOCK_BYTES)
     options.set_max_write_buffer_number(MEMTABLES)
-    options.set_level_zero_file_num_compaction_trigger(FILES_TO_COMPACT)
-    options.set_level_zero_slowdown_writes_trigger(FILES_TO_SLOW_DOWN)
-    options.set_level_zero_stop_writes_trigger(FILES_TO_STOP)
+    options.set_level_zero_file_num_compaction_trigger(files_to_compact(FILES_TO_COMPACT, memory_bytes))
+    options.set_level_zero_slowdown_writes_trigger(files_to_compact(FILES_TO_SLOW_DOWN, memory_bytes))
+    options.set_level_zero_stop_writes_trigger(files_to_compact(FILES_TO_STOP, memory_bytes))
     options.set_memtable_prefix_bloom_ratio(min(MEMTABLE_BLOOM_BYTES / write_buffer_bytes, 0.1))
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())

@@ -1,4 +1,4 @@
-"""Nodes on a host with few file descriptors, or with a name server that fails."""
+"""Nodes on a host with few file descriptors, little memory, or a name server that fails."""
 
 import contextlib
 import os
@@ -10,11 +10,13 @@ from pathlib import Path
 import pytest
 import redis
 
+from respraft.config import MIB
 from respraft.config.open_files import raise_limit
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
+from tests.integration.prometheus import prometheus
 
 LIMIT = 384
 
@@ -28,6 +30,12 @@ def getaddrinfo(host, *args, **kwargs):
         host = "127.0.0.1"
     return system(host, *args, **kwargs)
 socket.getaddrinfo = getaddrinfo
+"""
+
+SMALL_HOST = """
+import os
+system = os.sysconf
+os.sysconf = lambda name: (128 << 20) // system("SC_PAGE_SIZE") if name == "SC_PHYS_PAGES" else system(name)
 """
 
 
@@ -90,6 +98,27 @@ def test_nodes_find_each_other_again_while_dns_is_down(make_cluster: ClusterFact
     (tmp_path / "down").touch()
     cluster.kill(2)
     eventually(lambda: "the DNS lookup of two.test has failed" in cluster.log_text(1))
+    eventually(lambda: cluster.status(1)["host_problems"])
+    assert 'respraft_host_problem{cause="dns"} 1.0' in cluster.http(1, "/metrics")[1]
     cluster.start(2)
     with cluster.client(1) as client:
         assert client.set("key", "value")
+
+
+@pytest.mark.requires_tool("prometheus")
+def test_a_node_with_too_little_memory_says_so_and_refuses_what_would_end_it(make_cluster, tmp_path):
+    environment = beginning_with(tmp_path, SMALL_HOST)
+    cluster = make_cluster(nodes=1, environments={1: environment}).start()
+    assert "the memory limit of the container or host is 128 MiB" in cluster.log_text(1)
+    with cluster.client(1) as client:
+        assert client.set("key", bytes(5 * MIB))
+        transaction = client.pipeline()
+        for key in "abc":
+            transaction.set(key, bytes(4 * MIB))
+        with pytest.raises(redis.ResponseError, match="transaction is too large: at most 10485760 bytes"):
+            transaction.execute()
+        with pytest.raises((redis.ResponseError, redis.ConnectionError)):
+            client.set("key", bytes(5 * MIB + 1))
+    assert "longer than client.bulk_bytes_max" in cluster.log_text(1)
+    with prometheus(cluster, tmp_path / "prometheus") as monitor:
+        eventually(lambda: monitor.firing("RespraftHostProblem"))

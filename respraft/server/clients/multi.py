@@ -45,6 +45,7 @@ class Transaction:
         "allows_long",
         "arguments",
         "bytes",
+        "bytes_max",
         "commands",
         "databases",
         "failed",
@@ -53,13 +54,15 @@ class Transaction:
         "writes",
     )
 
-    def __init__(self, database: int, *, allows_long: bool = False) -> None:
+    def __init__(self, database: int, *, allows_long: bool = False, bytes_max: int = BYTES_MAX) -> None:
         """Begin without commands.
 
         Args:
             database: The connection's.
             allows_long: `CommandTable.allows_long_commands`.
+            bytes_max: Less than `BYTES_MAX` on a node with little memory.
         """
+        self.bytes_max = min(bytes_max, BYTES_MAX)
         self.allows_long = allows_long
         self.commands: list[Args] = []
         """Those that run on the keyspace, in order."""
@@ -89,7 +92,8 @@ class Transaction:
             return QUEUED
         self.bytes += sum(map(len, args))
         self.arguments += len(args)
-        if self.bytes > SHORT_BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX:
+        is_long = self.bytes > SHORT_BYTES_MAX or self.arguments > ARGUMENTS_MAX or self.count >= COMMANDS_MAX
+        if is_long or self.bytes > self.bytes_max:
             most = self._passed_limit()
             if most:
                 text = f"the transaction is too large: at most {most}. Nothing will be executed. Split it"
@@ -107,6 +111,8 @@ class Transaction:
 
     def _passed_limit(self) -> str:
         """Return the limits if a transaction that must be a long command is above them, or else ""."""
+        if self.bytes_max < min(self.bytes, BYTES_MAX):
+            return f"{self.bytes_max} bytes with this node.memory_bytes (client.query_buffer_bytes_max)"
         if not self.allows_long:
             return f"{COMMANDS_MAX} commands, {ARGUMENTS_MAX} words and {SHORT_BYTES_MAX} bytes"
         if self.bytes > BYTES_MAX or self.arguments > LONG_ARGUMENTS_MAX:

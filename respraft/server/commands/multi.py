@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
+from respraft.config.memory import is_small
 from respraft.engine.acl_users import all_attributed
 from respraft.engine.definition import (
     ALL,
@@ -25,7 +26,7 @@ from respraft.engine.definition import (
 from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, encode
-from respraft.server.clients.multi import WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
+from respraft.server.clients.multi import BYTES_MAX, WATCHED_BYTES_MAX, WATCHED_MAX, Transaction
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import Ask, ClientView, LocalReply, NoReply, ServerView
 from respraft.server.runtime.deferred import Deferred
@@ -45,7 +46,12 @@ def multi(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Begin a transaction."""
     if client.transaction is not None:
         raise ReplyError("ERR", "MULTI calls can not be nested")
-    client.transaction = Transaction(client.database, allows_long=server.table.allows_long_commands())
+    config = server.config
+    client.transaction = Transaction(
+        client.database,
+        allows_long=server.table.allows_long_commands(),
+        bytes_max=config.client.query_buffer_bytes_max if is_small(config.node.memory_bytes) else BYTES_MAX,
+    )
     return OK
 
 

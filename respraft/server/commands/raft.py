@@ -333,6 +333,7 @@ def status(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply
         b"membership": node.membership.encode("ascii"),
         b"next_node_id": node.next_node_id,
         b"members": [_member(member) for member in node.members],
+        b"host_problems": [each.encode() for each in node.host_problems],
         b"link_failures": [{b"id": each.peer, b"cause": each.cause.encode()} for each in node.link_failures],
         b"stall": node.stall.encode("ascii") or None,
     }

@@ -238,7 +238,12 @@ class ClientSocket(asyncio.Protocol):
         if self._closing or self._transport is None:
             return
         self._closing = True
-        self._warn(f"closed: {violation.text!r}")
+        hint = ""
+        if "invalid bulk length" in violation.text:
+            hint = (
+                f". A value may be longer than client.bulk_bytes_max ({self._parser.limits.bulk_bytes_max})"
+            )
+        self._warn(f"closed: {violation.text!r}{hint}")
         if violation.reply is not None and self.reply_mode == "on":
             self._transport.write(encode(violation.reply, self.protocol))
         self._transport.close()

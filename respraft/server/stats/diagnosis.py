@@ -18,7 +18,7 @@ from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
 from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
-from respraft.server.stats.node_view import CONNECTED, REFUSING, SILENT, STOPPED, UP, NodeView
+from respraft.server.stats.node_view import CONNECTED, DNS, MEMORY, REFUSING, SILENT, STOPPED, UP, NodeView
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
@@ -395,6 +395,20 @@ def _weak_nodes(cluster: Cluster) -> Iterator[str]:
             yield from _weaknesses(node, last_index)
 
 
+def _hosts(cluster: Cluster) -> Iterator[str]:
+    for node in cluster.nodes:
+        if DNS in node.host_problems:
+            yield (
+                f"DNS lookups of node {node.id} fail or are slow, so it may not find a node that moves or "
+                "restarts. RAFT.EVENTS has the names. Check them, and the name servers of its host."
+            )
+        if MEMORY in node.host_problems:
+            yield (
+                f"Node {node.id} may use more memory than its container or host has, so it can be killed "
+                "under load. Raise the limit, or lower node.memory_bytes. A node needs at least 256 MiB."
+            )
+
+
 def _weaknesses(node: NodeView, last_index: int) -> Iterator[str]:
     """Say what is wrong with a node that takes part."""
     if node.disk_free_bytes < LITTLE_ROOM_BYTES and not node.disk_full:
@@ -464,6 +478,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.SOME_WRITES, _refusing_nodes),
     (Weight.WARNING, lambda cluster: _hanging_disks(cluster, stops_writes=False)),
     (Weight.WARNING, _data),
+    (Weight.WARNING, _hosts),
     (Weight.WARNING, lambda cluster: cluster.links),
     (Weight.WARNING, _absences),
     (Weight.WARNING, _cuts),

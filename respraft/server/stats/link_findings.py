@@ -35,6 +35,10 @@ _OF_BOTH: Final[dict[str, str]] = {
 """Causes for which either node may be at fault."""
 
 _OF_THE_PEER: Final[dict[str, str]] = {
+    Cause.DNS: "DNS has no address of node {peer} for {nodes}. Check its name in cluster.members, and the "
+    "name servers. In Kubernetes and Docker, a name exists only while its container runs.",
+    Cause.OPEN_FILES: "No file descriptor for a link to node {peer} is free on {nodes}. Raise the limit on "
+    "open files there.",
     Cause.CERTIFICATE_EXPIRED: "The TLS certificate of node {peer} has expired or is not valid yet, by the "
     "clock of {nodes}. Replace its tls.certificate_file. It needs no restart.",
     Cause.CERTIFICATE_UNTRUSTED: "The TLS certificate of node {peer} is not trusted by {nodes}. Check its "

@@ -408,6 +408,13 @@ PEER_CONNECTED: Final = Gauge(
     ["peer"],
     registry=REGISTRY,
 )
+HOST_PROBLEM: Final = Gauge(
+    "respraft_host_problem",
+    "1 while the host puts the node at risk. 'dns': lookups fail or are slow. 'memory': the memory limit is "
+    "less than node.memory_bytes.",
+    ["cause"],
+    registry=REGISTRY,
+)
 PEER_FAILING: Final = Gauge(
     "respraft_peer_failing",
     "1 if this node's last attempt to connect to the peer has failed for this cause (see RAFT.STATUS).",

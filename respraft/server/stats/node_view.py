@@ -18,6 +18,11 @@ CONNECTED: Final = "connected"
 """Other nodes have a link to it, but there is no report: it has just started, or its release passes none
 on."""
 
+DNS: Final = "dns"
+MEMORY: Final = "memory"
+HOST_PROBLEMS: Final = (DNS, MEMORY)
+"""Lookups fail or are slow; the memory limit is less than the node may use."""
+
 
 @dataclass(frozen=True, slots=True)
 class LongCommand:
@@ -91,6 +96,8 @@ class NodeView:
     """Why it has just refused its clients (`recent_refusal.py`): the name of a `Refusal`."""
     clients_full: bool = False
     """It refuses new connections."""
+    host_problems: tuple[str, ...] = ()
+    """Of `HOST_PROBLEMS`."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

@@ -7,14 +7,15 @@ from dataclasses import replace
 from typing import Any
 
 from respraft.config import ClientConfig
-from respraft.config.memory import resident_bytes
+from respraft.config.memory import host_bytes, resident_bytes, shortage
 from respraft.engine.command_stats import Meter
 from respraft.engine.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_view import NodeView
+from respraft.server.stats.node_view import DNS, MEMORY, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.slowlog import SlowLog
@@ -54,6 +55,7 @@ class Stats:
         self._keyspace = keyspace
         self._client_totals = client_totals
         self._started_s = time.monotonic()
+        self._host_bytes = host_bytes()
         self._reset_at = self.totals()
         self.run_id = secrets.token_hex(20)
         self.startup_bytes = resident_bytes()
@@ -88,9 +90,11 @@ class Stats:
 
     def raft_status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""
-        return node_status(
+        status = node_status(
             self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
         )
+        problems = ((DNS, RESOLVER.problems()), (MEMORY, shortage(self._node.config, self._host_bytes)))
+        return replace(status, host_problems=tuple(name for name, found in problems if found))
 
     def view(self) -> NodeView:
         """Return what this node reports about itself."""

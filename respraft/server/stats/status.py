@@ -139,6 +139,7 @@ class NodeStatus:
     """What this node cannot write, because its disk hangs: "log" or "state"."""
     long_commands: tuple[LongCommand, ...] = ()
     """The long write, and the oldest long reads of this node."""
+    host_problems: tuple[str, ...] = ()
     link_failures: tuple[LinkFailure, ...] = ()
     """Also before the cluster has formed, when there are no members."""
     peer_tls: str = ""
@@ -276,6 +277,7 @@ def view_of(status: NodeStatus) -> NodeView:
         peers_down=tuple(member.id for member in status.members if not member.connected),
         long_commands=status.long_commands,
         link_failures=status.link_failures,
+        host_problems=status.host_problems,
         peer_tls=status.peer_tls,
         origin=status.origin,
         level=status.feature_level,

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.config import ConfigError
 from respraft.config.loader import parse
-from respraft.config.memory import default_bytes, fitted, host_bytes
+from respraft.config.memory import default_bytes, fitted, host_bytes, shortage
 from respraft.config.values import GIB, MIB
 
 
@@ -61,6 +61,40 @@ def test_default_sizes_shrink_and_other_values_stay():
     assert config.node.memory_bytes == 256 * MIB
     assert (config.storage.state_write_buffer_bytes, config.storage.row_cache_bytes) == (8 * MIB, 20 * MIB)
     assert (config.client.in_flight_bytes_max, config.client.output_buffer_bytes_max) == (4 * MIB, 64 * MIB)
+
+
+@pytest.mark.parametrize(("limit", "value"), [(256, 5), (512, 10), (1024, 26), (2048, 64)])
+def test_the_longest_value_follows_the_limit_of_a_container(limit, value):
+    config = fitted(config_with(), limit * MIB)
+    assert (config.client.bulk_bytes_max, config.client.query_buffer_bytes_max) == (
+        value * MIB,
+        2 * value * MIB,
+    )
+    assert not shortage(config, limit * MIB)
+
+
+@pytest.mark.parametrize(
+    "key", ["bulk_bytes_max", "query_buffer_bytes_max", "in_flight_bytes_max", "in_flight_bytes_hard_max"]
+)
+def test_other_sizes_make_room_for_one_that_is_set(key):
+    size = (48 if key == "bulk_bytes_max" else 100) * MIB
+    config = config_with()
+    config = fitted(replace(config, client=replace(config.client, **{key: size})), 256 * MIB)
+    assert getattr(config.client, key) == size
+
+
+@pytest.mark.parametrize(
+    ("config", "limit", "remedy"),
+    [
+        (config_with(), 128, "needs at least 256 MiB"),
+        (config_with(f"memory_bytes = {GIB}"), 512, "lower node.memory_bytes"),
+        (config_with(storage=f"block_cache_bytes = {GIB}"), 512, "the caches in [storage]"),
+    ],
+)
+def test_a_warning_names_a_limit_that_is_too_small(config, limit, remedy):
+    warning = shortage(fitted(config, limit * MIB), limit * MIB)
+    assert f"container or host is {limit} MiB" in warning
+    assert remedy in warning
 
 
 def test_the_default_memory_grows_by_a_large_cache():

@@ -63,6 +63,8 @@ def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
             "RAFT.EVENTS",
         ),
         ({"state": "refused"}, "Node 3 is refused by the other nodes", "respraft repair --rejoin"),
+        ({"host_problems": ("dns",)}, "DNS lookups of node 3 fail or are slow", "name servers"),
+        ({"host_problems": ("memory",)}, "Node 3 may use more memory than its container", "Raise the limit"),
         ({"state": "strange"}, "Node 3 is not ready: strange", ""),
         ({"leader": 0}, "Node 3 runs, but it is cut off from the leader", "Check the network"),
         ({"peers_down": (2,)}, "Nodes 2 and 3 cannot reach each other", "Check the network"),

@@ -19,6 +19,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_members",
     "respraft_voters",
     "respraft_unloadable_items",
+    "respraft_host_problem",
     "respraft_membership_changing",
     "respraft_term",
     "respraft_commit_index",
