@@ -27,7 +27,7 @@ from respraft.config.memory import default_bytes
 from tests.integration.cluster import PATIENT, Cluster
 from tests.integration.eventually import eventually
 
-SAMPLE_S: Final = 0.02
+SAMPLE_S: Final = 0.2
 WRITERS: Final = 8
 CLIENTS: Final = 5000
 
@@ -56,7 +56,7 @@ class Meter(threading.Thread):
 
     def run(self) -> None:
         """Sample the other processes of each node. The kernel knows the peak of the node itself."""
-        while not self.done.wait(10 * SAMPLE_S):
+        while not self.done.wait(SAMPLE_S):
             for pid in self._pids():
                 with contextlib.suppress(OSError):
                     others = _family(pid)[1:]
@@ -70,6 +70,11 @@ class Meter(threading.Thread):
             peak = max(peak, _field_bytes(f"/proc/{pid}/status", "VmHWM:") + self._besides.pop(pid, 0))
             Path(f"/proc/{pid}/clear_refs").write_text("5")  # Resets VmHWM.
         return peak
+
+    @property
+    def has_sample(self) -> bool:
+        """Whether the other processes were measured since the last `take`."""
+        return bool(self._besides)
 
     def _pids(self) -> list[int]:
         return [node.process.pid for node in self._cluster.nodes.values() if node.process and node.alive]
@@ -151,7 +156,7 @@ def measure(limit: int, times: float, only: list[str]) -> dict[str, str]:
         for name, load in loads.items():
             if name in only or not only:
                 errors = load()
-                eventually(lambda: meter._besides)
+                eventually(lambda: meter.has_sample)
                 peaks[name] = f"{meter.take() // MIB} MiB" + (f", {errors} errors" if errors else "")
                 print(f"{limit // MIB} MiB, {name}: {peaks[name]}", file=sys.stderr)
         meter.done.set()

@@ -171,6 +171,12 @@ class RequestParser:
         self._position = 0
         return command, rest
 
+    def clear(self) -> None:
+        """Free the incomplete command."""
+        self._buffer, self._arguments = bytearray(), []
+        self._position = self._missing = self._taken = 0
+        self._bulk_length = -1
+
     def _feed_from_boundary(self, data: bytes) -> list[list[bytes]]:
         """Parse bytes that start with a new command. The buffer must be empty."""
         commands, rest = self._split(data)

@@ -234,7 +234,8 @@ class RequestQueue:
         return len(commands)
 
     def clear(self) -> None:
-        """Remove all requests."""
+        """Remove all requests. A closed connection lives until the next garbage collection."""
+        self._parser.clear()
         self.commands = []
         self.bytes = 0
         self.transaction = None

@@ -1,6 +1,7 @@
 """The connection of a client, with a fake socket and a fake server: groups, order and limits."""
 
 import asyncio
+import tracemalloc
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, cast
@@ -435,6 +436,18 @@ def test_the_memory_of_a_closed_client_is_subtracted(peer: Peer) -> None:
     assert peer.owner.held_bytes == 3000
     peer.connection.connection_lost(None)
     assert peer.owner.held_bytes == 0
+
+
+def test_the_incomplete_request_of_a_closed_client_is_freed(peer: Peer) -> None:
+    request = b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$9000\r\n" + bytes(8000)
+    tracemalloc.start()
+    try:
+        peer.connection.data_received(request)
+        held = tracemalloc.get_traced_memory()[0]
+        peer.connection.abort()
+        assert held - tracemalloc.get_traced_memory()[0] > 7000
+    finally:
+        tracemalloc.stop()
 
 
 def test_a_client_with_too_many_unread_replies_must_read_first(peer: Peer) -> None:
