@@ -104,10 +104,11 @@ def _fit_to_host(config: Config) -> Config:
         _log.warning("%s", warning)
     if is_small(config.node.memory_bytes):
         _log.info(
-            "node.memory_bytes is %d MiB, so caches and buffers are small, and a value may have %d bytes "
-            "(client.bulk_bytes_max)",
+            "node.memory_bytes is %d MiB, so caches and buffers are small. A value may have %d bytes "
+            "(client.bulk_bytes_max), and there may be %d clients (client.max_clients)",
             config.node.memory_bytes // MIB,
             config.client.bulk_bytes_max,
+            config.client.max_clients,
         )
     return config
 

@@ -6,8 +6,8 @@ from dataclasses import fields, replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from respraft.config.schema import MEMORY_BYTES_MIN, SECTIONS, Config
-from respraft.config.values import GIB, MIB, ConfigError
+from respraft.config.schema import MEMORY_BYTES_MIN, OFF, SECTIONS, Config
+from respraft.config.values import GIB, KIB, MIB, ConfigError
 
 SMALL_HOST_BYTES: Final = 2 * GIB
 """If a quarter of the host is less, a node gets this much, but at most three quarters of the host. It is
@@ -20,6 +20,9 @@ FULL_SIZE_BYTES: Final = GIB
 """With this much besides `PROCESSES_BYTES`, caches and buffers have their full default sizes. Most of it is
 left for workers."""
 
+CODE_BYTES: Final = 64 * MIB
+"""What the process of a node takes before it has data."""
+
 IDLE_BYTES: Final = 128 * MIB
 """What a node takes without a worker, when its smallest caches are full."""
 
@@ -28,12 +31,17 @@ VALUE_COPIES: Final = 24
 memtables, and one value for each file that a compaction reads."""
 
 CLIENTS_SHARE: Final = 4
-"""The default of `client.output_buffer_bytes_max` is at most this part of the memory. It shrinks less than
-the others, because it also limits the size of one reply."""
+"""The default of `client.output_buffer_bytes_max` is at most this part of the memory besides `CODE_BYTES`. It
+shrinks less than the others, because it also limits the size of one reply."""
 
-BURST_SHARE: Final = 8
+BURST_SHARE: Final = 10
 """The default of `client.in_flight_bytes_hard_max` is at least this part. It is room for many clients that
 write at the same moment."""
+
+CONNECTION_BYTES: Final = 5 * KIB
+TLS_CONNECTION_BYTES: Final = 64 * KIB
+CONNECTIONS_SHARE: Final = 3
+"""What an idle connection takes. All of them get this part of the memory besides `IDLE_BYTES`."""
 
 LOG_BUFFER_SHARE: Final = 32
 LOG_CACHE_SHARE: Final = 128
@@ -56,6 +64,7 @@ _BUFFERS: Final = (
 """They fill up while a disk or a peer is slow, or with some kinds of clients."""
 
 _CLIENTS: Final = ("client", "output_buffer_bytes_max")
+_CONNECTIONS: Final = ("client", "max_clients")
 _BURST: Final = ("client", "in_flight_bytes_hard_max")
 _VALUE: Final = ("client", "bulk_bytes_max")
 _REQUEST: Final = ("client", "query_buffer_bytes_max")
@@ -143,12 +152,14 @@ def _fitting(config: Config, memory: int) -> dict[tuple[str, str], int]:
     """Return the sizes for keys that have their default values. They agree with the other keys."""
     room = min(memory - PROCESSES_BYTES, FULL_SIZE_BYTES)
     sizes = {key: _default(key) * room // FULL_SIZE_BYTES for key in (*_CACHES, *_BUFFERS, _BURST)}
-    sizes[_CLIENTS] = min(_default(_CLIENTS), memory // CLIENTS_SHARE)
+    sizes[_CLIENTS] = min(_default(_CLIENTS), (memory - CODE_BYTES) // CLIENTS_SHARE)
     if is_small(memory):
         in_flight = _explicit(config, ("client", "in_flight_bytes_max"))
         sizes[_BURST] = max(sizes[_BURST], memory // BURST_SHARE, in_flight)
         sizes[_VALUE] = (memory - IDLE_BYTES) // VALUE_COPIES // MIB * MIB
         sizes[_REQUEST] = 2 * max(sizes[_VALUE], _explicit(config, _VALUE))
+        each = CONNECTION_BYTES if config.client.tls == OFF else TLS_CONNECTION_BYTES
+        sizes[_CONNECTIONS] = min(_default(_CONNECTIONS), (memory - IDLE_BYTES) // CONNECTIONS_SHARE // each)
     return sizes
 
 

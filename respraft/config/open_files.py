@@ -53,8 +53,8 @@ class Shares:
 
     @property
     def handshakes(self) -> int:
-        """Connections to one TLS port that have not completed their TLS handshake."""
-        return self._part(32, 8, 1024)
+        """Connections to one TLS port that have not completed their TLS handshake. Each takes 60 KiB."""
+        return self._part(32, 8, 128)
 
     def clients(self, config: Config) -> int:
         """Return what is left for clients. It may be negative."""

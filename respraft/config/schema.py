@@ -84,8 +84,8 @@ class NodeConfig:
     memory_bytes: int = limit(0, 0, 1 << 50)
     """Memory for this node and its workers together, at least 256 MiB. A long command that needs more gets
     the error OOM, and changes nothing. Below 1216 MiB, caches and buffers that have their default sizes
-    shrink, and so does `client.bulk_bytes_max`. 0: a quarter of the host or container. If that is less than
-    2 GiB: three quarters, up to 2 GiB. Give all nodes the same memory.
+    shrink, and so do `client.bulk_bytes_max` and `client.max_clients`. 0: a quarter of the host or container.
+    If that is less than 2 GiB: three quarters, up to 2 GiB. Give all nodes the same memory.
     """
 
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)

@@ -271,7 +271,7 @@ class TlsPort:
         except ssl.SSLError as error:
             self._tls.warn(f"a TLS handshake has failed: {_reason(error)}")
         except OSError as error:  # Also TimeoutError.
-            self._tls.warn(f"a connection has ended during its TLS handshake: {error}")
+            self._tls.warn(f"a connection has ended during its TLS handshake: {str(error) or 'closed'}")
         finally:
             self._waiting.pop(connection, None)
             self._ending.pop(connection, None)

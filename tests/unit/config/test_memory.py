@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from respraft.config import ConfigError
+from respraft.config import ConfigError, TlsConfig
 from respraft.config.loader import parse
 from respraft.config.memory import default_bytes, fitted, host_bytes, shortage
 from respraft.config.values import GIB, MIB
@@ -60,7 +60,7 @@ def test_default_sizes_shrink_and_other_values_stay():
     config = fitted(config_with(f"memory_bytes = {256 * MIB}", f"row_cache_bytes = {20 * MIB}"), 16 * GIB)
     assert config.node.memory_bytes == 256 * MIB
     assert (config.storage.state_write_buffer_bytes, config.storage.row_cache_bytes) == (8 * MIB, 20 * MIB)
-    assert (config.client.in_flight_bytes_max, config.client.output_buffer_bytes_max) == (4 * MIB, 64 * MIB)
+    assert (config.client.in_flight_bytes_max, config.client.output_buffer_bytes_max) == (4 * MIB, 48 * MIB)
 
 
 @pytest.mark.parametrize(("limit", "value"), [(256, 5), (512, 10), (1024, 26), (2048, 64)])
@@ -95,6 +95,13 @@ def test_a_warning_names_a_limit_that_is_too_small(config, limit, remedy):
     warning = shortage(fitted(config, limit * MIB), limit * MIB)
     assert f"container or host is {limit} MiB" in warning
     assert remedy in warning
+
+
+@pytest.mark.parametrize(("tls", "limit", "clients"), [("off", 512, 10_000), ("optional", 512, 1365)])
+def test_connections_with_tls_fit_into_the_memory(tls, limit, clients):
+    config = config_with()
+    config = replace(config, client=replace(config.client, tls=tls), tls=TlsConfig(certificate_file="a.pem"))
+    assert fitted(config, limit * MIB).client.max_clients == clients
 
 
 def test_the_default_memory_grows_by_a_large_cache():
