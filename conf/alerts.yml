@@ -183,8 +183,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot connect to peer {{ $labels.peer }} ({{ $labels.cause }})"
           description: >-
-            The cause is a setting, a name, a certificate or a version, and not a firewall. The cluster tolerates one failure
-            fewer. `respraft status` says what to do.
+            The cause is a setting, a name, a certificate, a version or DNS, and not a firewall. The cluster tolerates one
+            failure fewer. `respraft status` says what to do.
 
       - alert: RespraftUpgradeUnfinished
         expr: max by (job) (respraft_feature_level{kind="supported"}) - max by (job) (respraft_feature_level{kind="used"}) > 0

@@ -19,7 +19,7 @@ from tests.integration.wire import Connection
 IMPATIENT: Final = 3
 """This node soon refuses writes that wait. Tests send it no commands that could time out otherwise."""
 
-RUNAWAY: Final = "\"redis.call('SET', 'secret', 1) while true do end\" 0"
+RUNAWAY: Final = "\"redis.call('SET', 'hidden', 1) while true do end\" 0"
 SPIN: Final = "for i = 1, 1e7 do end"
 KILLED: Final = "error: ERR Script killed by user with SCRIPT KILL"
 
@@ -76,7 +76,7 @@ def test_a_runaway_holds_up_only_writes_is_shown_and_is_killed(nodes: Cluster, c
     new = connect(2)
     for line in ("SELECT 0", "CLIENT SETINFO lib-name x", "AUTH default any", "WATCH before", "UNWATCH"):
         assert new(line) == b"OK", line
-    assert (new("PING"), new("MGET before secret"), new("WAIT 2 0")) == (b"PONG", [b"1", None], 2)
+    assert (new("PING"), new("MGET before hidden"), new("WAIT 2 0")) == (b"PONG", [b"1", None], 2)
     assert new("BLPOP empty 0.01") is None
     assert new("CONFIG GET long-command-timeout")[1] == b"600000"
     assert new("RAFT.BACKUP BEGIN") == b"OK"
@@ -90,7 +90,7 @@ def test_a_runaway_holds_up_only_writes_is_shown_and_is_killed(nodes: Cluster, c
     eventually(lambda: "A long command, EVAL" in nodes.http(2, "/status.json")[1])
     figures, metrics = json.loads(nodes.http(2, "/status.json")[1]), nodes.http(2, "/metrics")[1]
     assert 'respraft_long_command_age_seconds{command="eval",kind="write"}' in metrics
-    assert "secret" not in f"{figures} {metrics}"
+    assert "hidden" not in f"{figures} {metrics}"
 
     pusher = connect(1)
     pusher.send("RPUSH queue job")
@@ -98,9 +98,9 @@ def test_a_runaway_holds_up_only_writes_is_shown_and_is_killed(nodes: Cluster, c
     assert other("SCRIPT KILL") == b"OK"
     assert runner.read().startswith(KILLED)
     assert (pusher.read(), blocked.read()) == (1, [b"queue", b"job"])
-    assert other("EXISTS secret refused") == 0
+    assert other("EXISTS hidden refused") == 0
     assert other("SCRIPT KILL").startswith("error: NOTBUSY")
-    assert any("secret" in str(entry) for entry in other("SLOWLOG GET 100"))
+    assert any("hidden" in str(entry) for entry in other("SLOWLOG GET 100"))
     assert b"long write EVAL was stopped" in other("RAFT.EVENTS")
     assert "killed=1" in other.info("raft")["raft_long_writes"]
     assert "respraft_long_command_age_seconds{" not in nodes.http(2, "/metrics")[1]
@@ -110,11 +110,11 @@ def test_scripts_are_killed_inside_other_commands_and_as_reads(connect: Connect)
     runner, killer, watcher = connect(1), connect(2), connect(1)
     library = "#!lua name=l\\nredis.register_function('f', function() while true do end end)"
     assert runner(f'FUNCTION LOAD "{library}"') == b"l"
-    runner.send("MULTI | SET secret 1 | RAFT.ONCE me 1 FCALL f 0 | EXEC")
+    runner.send("MULTI | SET hidden 1 | RAFT.ONCE me 1 FCALL f 0 | EXEC")
     watcher.sees("write", "EXEC")
     assert killer("FUNCTION KILL") == b"OK"
     assert [runner.read() for _ in range(4)][-1].startswith(KILLED)
-    assert runner("RAFT.ONCE me 1 EXISTS secret") == 0
+    assert runner("RAFT.ONCE me 1 EXISTS hidden") == 0
 
     for kill in ("SCRIPT KILL", "RAFT.KILL"):
         runner.send("EVAL_RO 'while true do end' 0")
@@ -134,7 +134,7 @@ def test_the_timeout_and_the_acl_rule_refuse_without_an_effect(connect: Connect)
         assert "too much work" in user(line)
     assert admin("CONFIG SET long-command-timeout 1") == b"OK"
     assert "long-command-timeout (1 ms)" in admin(f"EVAL {RUNAWAY}")
-    assert admin("EXISTS secret") == 0
+    assert admin("EXISTS hidden") == 0
 
 
 def test_listeners_and_statistics_see_a_long_write_like_any_other(nodes: Cluster, connect: Connect) -> None:
@@ -185,7 +185,7 @@ def test_a_node_restarts_during_a_long_write_serves_reads_and_kills_it(
     assert nodes.stop(2) == 0
     nodes.start(2)
     restarted = connect(2)
-    assert restarted("MGET kept secret") == [b"1", None]
+    assert restarted("MGET kept hidden") == [b"1", None]
     assert restarted("RAFT.KILL") == b"OK"
     assert runner.read().startswith(KILLED)
     assert restarted("INCR kept") == 2

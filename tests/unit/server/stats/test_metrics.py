@@ -41,7 +41,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_feature_level",
     "respraft_build_info",
 }
-LABELS = {"cause", "family", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
 
 
 @pytest.fixture
