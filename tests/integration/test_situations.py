@@ -6,6 +6,7 @@ so each test expects an alert, or labels, of its own.
 
 import pytest
 
+from tests.integration.clocks import clock_ahead
 from tests.integration.eventually import eventually
 from tests.integration.watched import Watched
 
@@ -17,6 +18,12 @@ def test_a_wrong_secret(watched: Watched) -> None:
     finding = "The cluster secrets of node 3 and nodes 1 and 2 differ"
     watched.expect(finding, "RespraftPeerMisconfigured", cause="secret")
     watched.expect(finding, through=3)
+
+
+@pytest.mark.requires_tool("faketime")
+def test_a_wrong_clock(watched: Watched) -> None:
+    watched.restart(3, clock_ahead(86_400))
+    assert watched.expect("s ahead of the others. Absolute times are wrong if", "RespraftClockSkew").works
 
 
 def test_a_pause_of_the_clients(watched: Watched) -> None:

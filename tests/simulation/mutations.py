@@ -315,6 +315,10 @@ def _time_jumps() -> Sequence[Replacement]:
     return [(LogClock, "lead", lead)]
 
 
+def _offset_stays() -> Sequence[Replacement]:
+    return [(LogClock, "error_ms", property(lambda _: 0))]
+
+
 def _time_of_voters_not_heard() -> Sequence[Replacement]:
     def learn(self: LogClock, known: HeardTime) -> None:
         return
@@ -839,6 +843,13 @@ MUTATIONS: Final = (
     Mutation("entries are applied before they are on disk", 30, _applied_before_durable, first=1),
     Mutation("a lost append is not sent again", 30, _lost_append_is_lost, first=2),
     Mutation("the log's time jumps at an election", 30, _time_jumps, first=10),
+    Mutation(
+        "the cluster's time does not follow the wall clocks",
+        30,
+        _offset_stays,
+        {"jumps": 3.0, "levels": (3, 3)},
+        shows="the wall clocks show",
+    ),
     Mutation("the log's time is the leader's wall clock", 30, _time_is_wall_clock, first=3),
     Mutation(
         "a restarted leader ignores what voters know of the log's time",

@@ -29,6 +29,7 @@ FORMAT: Final = {
     "record.HAS_TTL HAS_REFERENCE PARTS_EXPIRE EXPIRES _TYPE": "Bits of a record's first byte.",
     "database._SPECIAL": "Bits of a record's first byte.",
     "record.NO_EXPIRE_TIME NEVER": "Markers in a stored time.",
+    "unix_time._LATEST": "The latest time that a client can send.",
     "record.VALUE_AT _REFERENCE_BYTES _EXPIRY_END": "Widths and offsets in a record.",
     "record.PLACES PLACE_BYTES": "The width of the hash in front of a store key.",
     "packed_scores.SCORE_BYTES ENTRY_BYTES _HEAD_BYTES _MEMBER_BYTES_MAX": "Widths in a packed sorted set.",
