@@ -636,10 +636,13 @@ class Rows:
         return zip(self._store.keys(low, high, reverse=reverse), repeat(b""))
 
     def _not_written(self) -> tuple[list[WriteBuffer], bool]:
-        """Return the unwritten changes, newest first, and whether they hide the store's rows."""
+        """Return the unwritten changes, newest first, and whether they hide the store's rows.
+
+        Written changes count too if they are a whole collection: they are faster to iterate than the store.
+        """
         over: list[WriteBuffer] = []
         for changes in (self._recent, *self._below):
-            if changes.write.done:
+            if changes.write.done and not (changes.hides and self._collection):
                 return over, False
             over.append(changes)
             if changes.hides:

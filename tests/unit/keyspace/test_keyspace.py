@@ -3,6 +3,7 @@
 import dataclasses
 import random
 import threading
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -141,6 +142,25 @@ def test_keys_that_come_and_go_do_not_fill_the_read_cache_but_an_idle_one_stays(
     assert max(sizes) < 20 * 200 * RECORD_BYTES and layered.machine.evicted_bytes == 0
     layered.machine.age_cache()
     assert layered.machine._keyspace.read_bytes == sizes[-1]
+
+
+def test_a_new_collection_is_read_from_memory_until_the_second_flush() -> None:
+    class Counting(MemoryStateStore):
+        iterations = 0
+
+        def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
+            self.iterations += 1
+            return super().keys(low, high, reverse=reverse)
+
+    below, counts = Counting(), []
+    layered = Layered(below=below)
+    layered.run(*[f"ZADD z {number} m{number}" for number in range(300)])
+    for _ in range(2):
+        layered.machine.flush()
+        below.iterations = 0
+        assert layered.read("ZRANK z m200") == 200
+        counts.append(below.iterations)
+    assert counts[0] == 0 < counts[1]
 
 
 def test_a_crash_finds_whole_runs_in_their_order() -> None:
