@@ -18,7 +18,7 @@ from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.prometheus import prometheus
 
-LIMIT = 384
+LIMIT = 300
 
 NAME_SERVER = """
 import pathlib, socket
@@ -76,10 +76,11 @@ def test_idle_connections_leave_descriptors_for_storage(make_cluster: ClusterFac
             client.config_set("maxclients", most + 1)
         for kind in ("with TLS", "begun", "silent") if settings else ("silent",):
             for port in (node.client_port, node.peer_port, node.http_port):
-                for _ in range(LIMIT if kind != "with TLS" or port == node.client_port else LIMIT // 4):
+                handshakes = 160 if port == node.client_port else 24  # Each takes processor time.
+                for _ in range(handshakes if kind == "with TLS" else LIMIT):
                     held.enter_context(half_open(kind, port, context))
         assert cluster.http(1, "/readyz")[0] == 200
-        assert len(os.listdir(f"/proc/{cluster.pid(1)}/fd")) < LIMIT - 64  # noqa: PTH208
+        assert len(os.listdir(f"/proc/{cluster.pid(1)}/fd")) < LIMIT - 100  # noqa: PTH208
         assert client.set("key", "value")
         assert client.execute_command("RAFT.SNAPSHOT", "NOW")
     assert "Too many open files" not in cluster.log_text(1)
