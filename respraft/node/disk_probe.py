@@ -16,11 +16,12 @@ import os
 import tempfile
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from respraft.replica.health import LOG, STATE, Health
+from respraft.replica.health import LOG, SPEED_SAMPLES, STATE, Health
 
 PAUSE_S: Final = 0.5
 """Between two probes of a directory."""
@@ -70,10 +71,11 @@ class DiskProbes:
 
     def _probe_until_stopped(self, part: str) -> None:
         tell, health = self._loop.call_soon_threadsafe, self._health
+        delays_s: deque[float] = deque(maxlen=SPEED_SAMPLES)
         tell(health.probe_began, part)
         with tempfile.TemporaryFile(dir=self._directories[part], buffering=0) as file:
             while True:
-                tell(health.probe_ended, part, _probe(file.fileno()))
+                tell(health.probe_ended, part, _probe(file.fileno(), delays_s))
                 if part == STATE and self._flush():
                     tell(health.probe_began, part)
                     self._wait_for_progress()
@@ -91,18 +93,19 @@ class DiskProbes:
                 return
 
 
-def _probe(descriptor: int) -> int:
+def _probe(descriptor: int, delays_s: deque[float]) -> int:
     """Write and sync. Return how many microseconds the disk has taken. Raises OSError.
 
     After each of the two calls, this thread waits for a processor and for the GIL. That would make the disk
-    of a busy node look slow. A nap shows how long this wait is.
+    of a busy node look slow. A nap shows how long this wait is; `delays_s` keeps that of the last naps.
     """
     begin_s = time.monotonic()
     time.sleep(NAP_S)
     awake_s = time.monotonic()
+    delays_s.append(awake_s - begin_s - NAP_S)
     os.pwrite(descriptor, b"%20d" % time.monotonic_ns(), 0)
     os.fdatasync(descriptor)
-    took_s = time.monotonic() - awake_s - 2 * (awake_s - begin_s - NAP_S)
+    took_s = time.monotonic() - awake_s - 2 * sorted(delays_s)[len(delays_s) // 2]
     return max(0, int(took_s * 1e6))
 
 
