@@ -6,6 +6,7 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.config import RaftConfig
 from respraft.engine.context import Context
 from respraft.keyspace.database import Database
@@ -20,6 +21,7 @@ from respraft.raft.ready import RaftStatus
 from respraft.replica.answer import Answer
 from respraft.replica.compaction import Compaction
 from respraft.replica.proposer import Proposer
+from respraft.replica.resignation import Resignation
 from respraft.replica.session import Session, SessionTable
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import META_PREFIX
@@ -299,4 +301,11 @@ STATE_MUTATIONS: Final = (
         first=46,
     ),
     Mutation("replaced values stay", 30, _replaced_values_stay),
+    Mutation(
+        "a leader whose disk hangs goes on leading",
+        30,
+        lambda: [(Resignation, "look", lambda _self, _now_ms: None)],
+        {"stalls": 0.4, "levels": (FEATURE_LEVEL, FEATURE_LEVEL)},
+        shows="its disk hangs",
+    ),
 )

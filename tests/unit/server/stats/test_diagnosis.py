@@ -36,6 +36,12 @@ def test_a_healthy_cluster_has_no_findings() -> None:
     assert (verdict.works, verdict.findings, verdict.headline) == (True, [], "The cluster works.")
 
 
+@pytest.mark.parametrize("stalled", [{1}, {2, 3}])
+def test_writes_stop_if_the_disk_of_the_leader_or_of_a_majority_hangs(stalled: set[int]) -> None:
+    verdict = judge([replace(node, stall="log" if node.id in stalled else "") for node in NODES])
+    assert (verdict.headline, len(verdict.findings)) == (REFUSES, len(stalled))
+
+
 def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
     assert not judge([*NODES[:2], replace(NODES[2], last_index=1 << 62)]).findings
 
@@ -69,6 +75,7 @@ def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
         ({"leader": 0}, "Node 3 runs, but it is cut off from the leader", "Check the network"),
         ({"peers_down": (2,)}, "Nodes 2 and 3 cannot reach each other", "Check the network"),
         ({"disk_free_bytes": 500 << 20}, "Only 500 MiB are free on the disk of node 3", "Make room"),
+        ({"stall": "log"}, "The disk of node 3 hangs: its log cannot be written", "dmesg"),
         ({"fsync_ms": 200.0}, "The disk of node 3 is slow: a write takes 200 ms", "iotop"),
         ({"clock_ms": 60_000}, "The clock of node 3 is 60 s ahead of the others", "NTP"),
         ({"clock_ms": -60_000}, "The clock of node 3 is 60 s behind the others", "NTP"),
