@@ -126,6 +126,7 @@ class WatchedMachine(KeyspaceMachine):
         """Execute a long write for the reference: without a worker, if it is within the limits."""
         number = self._keyspace.number
         [outcome] = super().apply(write.index, write.time_ms, [write.command], [write.database], ())
+        self._commands = 0  # No expiry follows a long entry, so its command must not count for the next one.
         effects = list(self.commit({}))
         if isinstance(outcome, TooLong):
             self._keyspace.number = number  # The nodes have not made this try.
