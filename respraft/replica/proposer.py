@@ -81,7 +81,7 @@ class Proposer:
         self._outstanding: deque[Batch] = deque()
         self._applied = 0  # The last sequence of the session that was applied.
         self._sent = 0  # The last sequence that was sent to the current target.
-        self._moved_ms = 0.0  # When something was last sent or applied.
+        self._moved_ms = 0.0  # When the oldest batch was last sent, or a batch was applied.
         self._resent_after = -1  # `_applied` when batches were last sent again because one was skipped.
         self._gap_at = 0  # The sequence from which batches were last sent again because of a refusal.
         self._gathering = GroupCommit()
@@ -221,8 +221,9 @@ class Proposer:
         for batch in self._number(now_ms):
             payloads.append(self._payload(batch))
         if payloads:
+            if self._sent == self._applied:  # Later batches must not put off asking for the oldest one.
+                self._moved_ms = now_ms
             self._sent = self._applied + len(self._outstanding)
-            self._moved_ms = now_ms
             for portion in self._portions(payloads):
                 self._deliver(self._session, portion)
 
@@ -359,7 +360,7 @@ class Proposer:
     def tick(self, leader: NodeId, term: Term, now_ms: float) -> list[Answer]:
         """Refuse batches that have waited too long.
 
-        If nothing was applied or sent for an election timeout, ask the leader which sequence it expects.
+        If the oldest batch has not moved for an election timeout, ask the leader which sequence it expects.
 
         A new leader is not asked, because the next `flush` sends it everything.
         """

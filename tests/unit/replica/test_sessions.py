@@ -117,6 +117,21 @@ def test_a_lost_batch_is_noticed_by_asking_and_sent_again() -> None:
     cluster.until(lambda: follower.replies("c") == [1], ms=1500)
 
 
+def test_new_batches_do_not_put_off_asking_for_one_that_was_lost_twice() -> None:
+    cluster = Cluster()
+    follower = cluster.followers()[0]
+    cluster.lose = forwards
+    cluster.submit(follower.id, "first", ["INCR n"])
+    cluster.settle()
+    first = cluster.lost[0].message.payloads[0]
+    cluster.lose = lambda sent: forwards(sent) and first in sent.message.payloads and len(cluster.lost) < 2
+    for client in range(4):
+        cluster.submit(follower.id, client, ["INCR n"])
+        cluster.advance(cluster.raft.election_timeout_ms * 0.6)
+    assert len(cluster.lost) == 2
+    assert follower.replies("first") == [1]
+
+
 def test_after_a_gap_all_later_batches_are_sent_again_in_order() -> None:
     cluster = Cluster()
     follower = cluster.followers()[0]
