@@ -125,9 +125,9 @@ def test_new_batches_do_not_put_off_asking_for_one_that_was_lost_twice() -> None
     cluster.settle()
     first = cluster.lost[0].message.payloads[0]
     cluster.lose = lambda sent: forwards(sent) and first in sent.message.payloads and len(cluster.lost) < 2
-    for client in range(4):
-        cluster.submit(follower.id, client, ["INCR n"])
-        cluster.advance(cluster.raft.election_timeout_ms * 0.6)
+    for client in range(8):  # Each batch is full, so it leaves at once.
+        follower.replica.submit(CommandGroup(client, 0, [[b"INCR", b"n"]], [], 4 << 20))
+        cluster.advance(cluster.raft.election_timeout_ms * 0.3)
     assert len(cluster.lost) == 2
     assert follower.replies("first") == [1]
 
