@@ -18,6 +18,9 @@ UNFLUSHED_S_MAX: Final = 20.0
 KEPT_S: Final = 10.0
 """Log entries stay for at least this long."""
 
+IDLE_ENTRIES: Final = 4
+"""An idle cluster applies at most so many entries in `KEPT_S`: the stamps of `replica/wall_offset.py`."""
+
 AGING_S: Final = 10.0
 """How often caches drop some of their old content."""
 
@@ -75,5 +78,5 @@ class Housekeeping:
             return 0
         old, were_there = self._old, self._all_there
         self._old, self._old_s, self._all_there = applied, now_s, all_there
-        is_too_large = old == applied and log_bytes > 2 * self._keep_bytes
+        is_too_large = applied - old <= IDLE_ENTRIES and log_bytes > 2 * self._keep_bytes
         return old if log_bytes >= LOG_BYTES_MIN and (were_there or is_too_large) else 0

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from respraft.node.housekeeping import Housekeeping
+from respraft.replica.wall_offset import STAMP_MS
 
 MIB = 1 << 20
 
@@ -50,3 +51,7 @@ def test_the_margin_stays_for_a_member_that_is_away_or_has_just_come_back() -> N
 def test_large_entries_do_not_stay_for_a_member_that_is_away() -> None:
     assert cuts(lambda now_s: 7, 10 * MIB, away=range(50)) == {}
     assert cuts(lambda now_s: 7, 20 * MIB, away=range(50))[20] == 7
+
+
+def test_the_stamps_of_an_idle_leader_do_not_keep_large_entries() -> None:
+    assert cuts(lambda now_s: 7 + now_s * 1000 // STAMP_MS, 20 * MIB, away=range(50))[20] == 9
