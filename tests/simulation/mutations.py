@@ -721,6 +721,18 @@ _RESTARTS: Final = {
     "loss": 0.0,
     "think_ms": 20,
 }
+# Between two heartbeats, the clocks of followers run far from the leader's. Clients read all the time.
+_DRIFTING: Final = {
+    "raft": RaftConfig(heartbeat_ms=100, election_timeout_ms=500),
+    "drift": 0.2,
+    "delay_us": 100,
+    "write_us": 2000,
+    "readers": 0.6,
+    "think_ms": 5,
+    "crashes": 0.0,
+    "partitions": 0.0,
+    "nodes": 3,
+}
 # Logs are short, and nodes are away long enough to need a snapshot.
 _SNAPSHOTS: Final = {
     "nodes": 3,
@@ -827,7 +839,7 @@ MUTATIONS: Final = (
         150,
         _stale_tail_is_committed,
         _LONG_LOSERS,
-        first=7,
+        first=14,
     ),
     Mutation(
         "a follower confirms old entries at the end of its log",
@@ -856,14 +868,14 @@ MUTATIONS: Final = (
         150,
         _time_of_voters_not_heard,
         _RESTARTS,
-        first=2,
+        first=28,
     ),
     Mutation(
         "reads run before an entry of the leader's term is committed",
         150,
         _reads_before_own_term,
         _SHORT_REIGNS,
-        first=56,
+        first=74,
     ),
     Mutation(
         "a read joins a round that was sent earlier",
@@ -882,20 +894,20 @@ MUTATIONS: Final = (
         first=74,
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=2),
-    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=54),
-    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=1),
-    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=14),
+    Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=57),
+    Mutation("a lease is counted from the echo", 150, _lease_from_the_echo, _LATE_ECHOES, first=15),
+    Mutation("a broken link ends a voter's promise", 150, _reset_ends_a_promise, _FENCED, first=17),
     Mutation("a promise ends when its process does", 150, _promises_forgotten, _BRIEF_DEATHS, first=54),
     Mutation(
         "a promise lasts for the voter's own election timeout",
         150,
         _bound_by_own_configuration,
         _NEW_SETTINGS,
-        first=23,
+        first=118,
     ),
-    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=4),
+    Mutation("a lease continues during a handover", 150, _handover_keeps_the_lease, _DEAF, first=302),
     Mutation("reads run before their index is applied", 30, _read_before_applied, first=3),
-    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, first=64),
+    Mutation("reads expire keys with the node's clock", 150, _reads_expire_by_own_clock, _DRIFTING, first=14),
     Mutation("the sequence of batches is not checked", 30, _sequence_not_checked, first=3),
     Mutation("a gap in the sequence of batches is accepted", 30, _gap_accepted, _GAPS, first=3),
     Mutation("sessions are lost at a restart", 30, _sessions_lost_at_restart, first=1),
@@ -904,7 +916,7 @@ MUTATIONS: Final = (
     Mutation("batches are not sent again to a new leader", 150, _never_sent_again, first=4),
     Mutation("two clients get each other's replies", 30, _replies_change_places),
     Mutation("a revision lacks the position in the entry", 30, _revision_without_the_place),
-    Mutation("an installed snapshot rolls the state back", 150, _install_rolls_back, _SNAPSHOTS, first=4),
+    Mutation("an installed snapshot rolls the state back", 150, _install_rolls_back, _SNAPSHOTS, first=5),
     Mutation(
         "only the old voters decide in a joint configuration", 60, _quorum_of_the_old_alone, _CHANGES, first=5
     ),

@@ -246,7 +246,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _groups_are_overlooked_after_a_start,
         _RESTARTS,
-        first=3,
+        first=4,
         shows="in the row b.o",
     ),
     Mutation(
@@ -275,7 +275,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=15,
+        first=16,
         shows="no client has received",
     ),
     Mutation(

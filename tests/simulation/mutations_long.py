@@ -115,6 +115,7 @@ LONG_MUTATIONS: Final = (
         _old_sessions_are_stored,
         LONG,
         shows="only some|twice|different states",
+        first=8,
     ),
     Mutation(
         "a batch that has a sequence gets BUSY behind a long write",
@@ -128,7 +129,7 @@ LONG_MUTATIONS: Final = (
         200,
         _a_lost_reply_means_executed,
         {**LONG, "clients": 2, "group_max": 1, "long_faults": 0.3},
-        first=12,
+        first=19,
         shows="was confirmed, but not applied",
     ),
 )

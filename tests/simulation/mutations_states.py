@@ -258,7 +258,7 @@ STATE_MUTATIONS: Final = (
     Mutation("rows of deleted collections stay", 30, _deleted_collections_stay, _ALL_TYPES),
     Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=2),
     Mutation(
-        "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=8
+        "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=10
     ),
     Mutation("the log is compacted without a flush", 30, _cut_without_a_flush, _LATE),
     Mutation(
@@ -266,25 +266,29 @@ STATE_MUTATIONS: Final = (
         60,
         _sent_again_after_the_session_was_lost,
         _CUTS,
-        first=3,
+        first=10,
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
     Mutation(
         "the log is compacted although a transfer needs it", 60, _cut_past_a_transfer, _TRANSFERS, first=1
     ),
     Mutation(
-        "a leader does not ask whether a snapshot has arrived", 60, _state_is_not_asked_for, _LOSSES, first=62
+        "a leader does not ask whether a snapshot has arrived",
+        60,
+        _state_is_not_asked_for,
+        _LOSSES,
+        first=107,
     ),
     Mutation(
         "a leader waits for a receiver that has died",
         300,
         _dead_receivers_are_waited_for,
         _CRASHES,
-        first=10,
+        first=34,
     ),
     Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED, first=4),
     Mutation(
-        "the mark of an incomplete state is removed too early", 60, _mark_goes_first, _GATHERED, first=0
+        "the mark of an incomplete state is removed too early", 60, _mark_goes_first, _GATHERED, first=1
     ),
     Mutation(
         "the applied index is written before its records", 60, _index_goes_down_first, _GATHERED, first=1
@@ -298,7 +302,7 @@ STATE_MUTATIONS: Final = (
         150,
         _another_state_is_carried_on,
         _ALIKE,
-        first=46,
+        first=51,
     ),
     Mutation("replaced values stay", 30, _replaced_values_stay),
     Mutation(
