@@ -93,7 +93,10 @@ OPERATIONS: Final[Sequence[Operation]] = (job, session, limiter)
 
 
 class Load(threading.Thread):
-    """One client that repeats an operation at a fixed rate. A pause of the cluster is not made up for."""
+    """One client that repeats an operation at a fixed rate. A pause of the cluster is not made up for.
+
+    Its gaps vary. With equal gaps, a client would always wait for the same other one, or never.
+    """
 
     def __init__(self, client: redis.Redis, operation: Operation, rate: float, stopping: threading.Event):
         super().__init__(daemon=True)
@@ -106,12 +109,13 @@ class Load(threading.Thread):
     def run(self) -> None:
         """Work until told to stop. Any error ends the thread, and so the run."""
         draw, number, due_s = random.Random(0), 0, time.monotonic()
+        gaps = random.Random(self._operation.__name__)
         with self._client as client:
             while not self._stopping.wait(max(0, due_s - time.monotonic())):
                 begin_s = time.monotonic()
                 self._operation(client, draw, number)
                 self.latencies.append(time.monotonic() - begin_s)
-                number, due_s = number + 1, max(due_s + 1 / self._rate, begin_s - 1)
+                number, due_s = number + 1, max(due_s + gaps.uniform(0.5, 1.5) / self._rate, begin_s - 1)
 
 
 @dataclass(frozen=True, slots=True)
