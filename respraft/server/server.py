@@ -120,8 +120,6 @@ class Server:
         if keyspace is not None:
             self._connect_keyspace(keyspace)
         node.give = self._give
-        node.flushes_in_time = True
-        node.age_caches = node.machine.age_cache
         loop.call_later(TICK_S, self._tick)
 
     def _create_pubsub(self) -> None:
@@ -210,6 +208,7 @@ class Server:
 
     def _connect_keyspace(self, keyspace: KeyspaceMachine) -> None:
         node, bus = self.node, self.bus
+        node.flushes_in_time, node.age_caches = True, keyspace.age_cache
         self.consistency_check = digests = ConsistencyCheck(
             node, send=bus.sender(Topic.DIGESTS), scan=keyspace.begin_scan
         )
