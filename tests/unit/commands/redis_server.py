@@ -102,7 +102,7 @@ class RedisServer:
     def _reply(self) -> bytes:
         line = self._replies.readline()
         kind, length = line[:1], line[1:-2]
-        if kind == b"$" and length != b"-1":
+        if kind in b"$=" and length != b"-1":
             return line + self._replies.read(int(length) + 2)
         if kind in b"*~%" and length != b"-1":
             elements = int(length) * (2 if kind == b"%" else 1)

@@ -4,12 +4,14 @@ notifications.
 Three kinds of proof: scripts (`differential/`) that go through each command's options and errors by hand;
 sequences that hypothesis makes up, always the same ones; and COMMAND INFO and COMMAND DOCS.
 
+What Redis 7.0 lacks is compared with a server that has it. Those scripts are in a directory that has the
+name of the server's program, such as `differential/redis-server-8.8/`.
+
 What depends on the clock is compared within CLOCK_TOLERANCE_MS, what comes in no order as a sorted list.
 """
 
 import re
 import shlex
-import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -41,6 +43,8 @@ from tests.unit.commands.redis_server import KeyEvent, RedisServer, reference
 from tools.published import NEWER
 
 pytestmark = pytest.mark.requires_tool("redis-server")
+
+SCRIPTS: Final = Path(__file__).with_name("differential")
 
 CLOCK_TOLERANCE_MS: Final = 60_000
 """Two commands of one sequence run on the two sides within this time. All expire times are farther apart."""
@@ -85,8 +89,17 @@ def blocks_in(pattern):
     """Return the sequences of commands in some text files. Each has a title, and ends at an empty line."""
     return [
         pytest.param(block.splitlines()[1:], id=block.splitlines()[0].removeprefix("# "))
-        for path in sorted(Path(__file__).with_name("differential").glob(pattern))
+        for path in sorted(SCRIPTS.glob(pattern))
         for block in path.read_text(encoding="ascii").strip().split("\n\n")
+    ]
+
+
+def blocks_of_newer_servers():
+    """Return the sequences in the directories of `differential/`, each with its server's program."""
+    return [
+        pytest.param(program, *block.values, id=block.id, marks=pytest.mark.requires_tool(program))
+        for program in sorted(path.name for path in SCRIPTS.iterdir() if path.is_dir())
+        for block in blocks_in(f"{program}/*.txt")
     ]
 
 
@@ -117,13 +130,6 @@ def redis() -> Iterator[RedisServer]:
         yield server
 
 
-@pytest.fixture(scope="module")
-def valkey() -> Iterator[RedisServer]:
-    """Return a server that has hash field expiry, which Redis 7.0 lacks."""
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory), "valkey-server") as server:
-        yield server
-
-
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
 @pytest.mark.parametrize("lines", blocks_in("*.txt"))
 def test_the_listed_sequences_get_the_replies_of_redis(
@@ -132,11 +138,10 @@ def test_the_listed_sequences_get_the_replies_of_redis(
     compare(redis, [_words(line) for line in lines], protocol)
 
 
-@pytest.mark.requires_tool("valkey-server")
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
-@pytest.mark.parametrize("lines", blocks_in("newer/*.txt"))
-def test_what_is_newer_than_redis_7_0_replies_as_valkey(valkey, lines, protocol):
-    compare(valkey, [_words(line) for line in lines], protocol)
+@pytest.mark.parametrize(("program", "lines"), blocks_of_newer_servers())
+def test_what_is_newer_than_redis_7_0_replies_as_the_server_that_has_it(newer, program, lines, protocol):
+    compare(newer(program), [_words(line) for line in lines], protocol)
 
 
 @pytest.mark.slow
@@ -214,9 +219,8 @@ def test_random_sequences_with_other_settings_get_the_replies_of_redis(
     lines=st.lists(st.one_of(FIELD_EXPIRY, FIELD_EXPIRY, HASHES), min_size=1, max_size=40),
 )
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
-def test_random_field_expiry_commands_get_the_replies_of_valkey(
-    valkey: RedisServer, lines: list[list[bytes]]
-) -> None:
+def test_random_field_expiry_commands_get_the_replies_of_valkey(newer, lines: list[list[bytes]]) -> None:
+    valkey = newer("valkey-server")
     fields = [b"FIELDS", b"3", b"f", b"g", b"h"]
     compare(valkey, [*lines, *STATE, *[[b"HPEXPIRETIME", key, *fields] for key in KEY_NAMES]])
 
