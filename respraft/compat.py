@@ -105,6 +105,18 @@ class Compat:
         """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
+        self.set_conditions: Final = level >= 3
+        """SET has IFEQ, IFNE, IFDEQ and IFDNE."""
+        self.scans_names_only: Final = level >= 3
+        """HSCAN has NOVALUES, and ZSCAN has NOSCORES."""
+        self.more_bit_operators: Final = level >= 3
+        """BITOP has DIFF, DIFF1, ANDOR and ONE."""
+        self.aggregates_count: Final = level >= 3
+        """Unions and intersections of sorted sets have AGGREGATE COUNT."""
+        self.scripts_have_server: Final = level >= 3
+        """In scripts and functions, `server` is another name of `redis`."""
+        self.scripts_call_info: Final = level >= 3
+        """Scripts can call INFO server (`engine/script_info.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -7,7 +7,10 @@ from respraft.engine.definition import Definition
 from respraft.engine.documentation import group, published, summary, syntax
 from respraft.server.commands.table import COMMANDS
 from tools.markdown import link, table
+from tools.published import OF_REDIS_8
 from tools.source import find, one_line
+
+_WEIGHED: Final = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]"
 
 _SYNTAX: Final = {
     "bitfield": "BITFIELD key [GET encoding offset | SET encoding offset value | "
@@ -17,8 +20,19 @@ _SYNTAX: Final = {
     "command|getkeys": "COMMAND GETKEYS command [arg ...]",
     "command|getkeysandflags": "COMMAND GETKEYSANDFLAGS command [arg ...]",
     "debug": "DEBUG ERROR text",
+    "bitop": "BITOP <AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
+    "hscan": "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
     "replicaof": "REPLICAOF NO ONE",
+    "set": "SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] "
+    "[EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
     "slaveof": "SLAVEOF NO ONE",
+    "zinter": f"ZINTER {_WEIGHED} [WITHSCORES]",
+    "zinterstore": f"ZINTERSTORE destination {_WEIGHED}",
+    "zrank": "ZRANK key member [WITHSCORE]",
+    "zrevrank": "ZREVRANK key member [WITHSCORE]",
+    "zscan": "ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
+    "zunion": f"ZUNION {_WEIGHED} [WITHSCORES]",
+    "zunionstore": f"ZUNIONSTORE destination {_WEIGHED}",
 }
 """Where the arguments that Redis 7.0 publishes are unreadable, or not those that respraft takes."""
 
@@ -57,7 +71,8 @@ def _release(command: Definition) -> str:
     if command.documentation is not None:
         return ""
     major, minor, _ = map(int, published()[command.full_name]["docs"]["since"].split("."))
-    return f" ({'Valkey' if major > 7 else 'Redis'} {major}.{minor})" if (major, minor) > (7, 0) else ""
+    server = "Valkey" if major > 7 and command.full_name not in OF_REDIS_8 else "Redis"
+    return f" ({server} {major}.{minor})" if (major, minor) > (7, 0) else ""
 
 
 def _refused() -> str:

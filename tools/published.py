@@ -1,7 +1,8 @@
 """Make respraft/engine/redis_commands.json: what Redis publishes about its commands, one command a line.
 
 The facts come from a running redis-server 7.0 (COMMAND and COMMAND DOCS). The commands of NEWER come from
-valkey-server 9.1, because Redis 7.0 does not have them.
+valkey-server 9.1, because Redis 7.0 does not have them. Those of OF_REDIS_8 come from Redis 8.8, without its
+texts, which have another licence.
 """
 
 import io
@@ -13,7 +14,19 @@ from typing import Any, Final
 
 from tests.unit.commands.redis_server import VERSION, RedisServer
 
+OF_REDIS_8: Final = {
+    "delex": ("Delete a key, or a string that has or lacks a value or a digest", "O(N) for N bytes"),
+    "digest": ("Get the XXH3 hash of a string, as 16 hex digits", "O(N) for N bytes"),
+    "increx": ("Add to a number within bounds, and change its TTL", "O(1)"),
+    "msetex": ("Set several strings with one TTL, all or none", "O(N) for N keys"),
+}
+"""Each with its summary and its complexity."""
+
+OF_LEVEL_3: Final = ("client|capa", "cluster|myshardid", "delifeq", "script|show", *OF_REDIS_8)
+"""Below feature level 3, a script that calls one of these is told that it is unknown."""
+
 NEWER: Final = (
+    *OF_LEVEL_3,
     "client|no-touch",
     "client|setinfo",
     "hexpire",
@@ -45,12 +58,19 @@ def published_commands() -> str:
     Raises:
         RuntimeError: A server is missing, or has another version.
     """
-    for program, release in (("redis-server", "Redis 7.0"), ("valkey-server", "Valkey 9.1")):
+    releases = {"redis-server": "Redis 7.0", "valkey-server": "Valkey 9.1", "redis-server-8.8": "Redis 8.8"}
+    for program, release in releases.items():
         if shutil.which(program) is None:
             raise RuntimeError(f"{program} is missing; install {release}")
     commands = _ask("redis-server")
     newer = _ask("valkey-server")
+    of_redis_8 = _ask("redis-server-8.8")
+    for name, (summary, complexity) in OF_REDIS_8.items():
+        newer[name] = facts = of_redis_8[name]
+        facts["docs"] = _without_texts(facts["docs"]) | {"summary": summary, "complexity": complexity}
     commands |= {name: newer[name] for name in NEWER}
+    for name in OF_LEVEL_3:
+        commands[name]["level"] = 3
     for name, flags in CORRECTED_KEY_FLAGS.items():
         commands[name]["key_specifications"][0]["flags"] = flags
     lines = [
@@ -58,6 +78,14 @@ def published_commands() -> str:
         for name in sorted(commands)
     ]
     return "{\n" + ",\n".join(lines) + "\n}\n"
+
+
+def _without_texts(docs: dict[str, Any]) -> dict[str, Any]:
+    """Return what COMMAND DOCS says of a command or an argument, without its sentences."""
+    kept = {name: value for name, value in docs.items() if name not in ("summary", "complexity", "history")}
+    if "arguments" in kept:
+        kept["arguments"] = [_without_texts(each) for each in kept["arguments"]]
+    return kept
 
 
 def _ask(program: str) -> dict[str, Any]:

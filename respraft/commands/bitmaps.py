@@ -1,6 +1,6 @@
 """Bitmaps: strings that commands read and change bit by bit. Bit 0 is the highest bit of the first byte."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import reduce
 from operator import and_, or_, xor
 from typing import Final, NamedTuple
@@ -23,6 +23,13 @@ from respraft.engine.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error
 
 _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}
+
+_FIRST_AND_OTHERS: Final[dict[bytes, Callable[[int, int], int]]] = {
+    b"DIFF": lambda first, others: first ^ first & others,
+    b"DIFF1": lambda first, others: others ^ first & others,
+    b"ANDOR": and_,
+}
+"""The operators of BITOP that combine the first source with the union of the others."""
 
 
 @command("SETBIT", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, work=1)
@@ -98,8 +105,11 @@ def bitpos(ctx: Context, args: Args) -> int:
 def bitop(ctx: Context, args: Args) -> int:
     """Combine strings bit by bit, and store the result; return its length."""
     name, target, sources = args[1].upper(), args[2], args[3:]
-    if name not in _OPERATIONS and name != b"NOT":
+    is_newer = (name in _FIRST_AND_OTHERS or name == b"ONE") and ctx.compat.more_bit_operators
+    if name not in _OPERATIONS and name != b"NOT" and not is_newer:
         raise syntax_error()
+    if name in _FIRST_AND_OTHERS and len(sources) < 2:
+        raise ReplyError("ERR", f"BITOP {name.decode()} must be called with at least two source keys.")
     if name == b"NOT" and len(sources) != 1:
         raise ReplyError("ERR", "BITOP NOT must be called with a single source key.")
     ctx.spend(len(sources))
@@ -112,13 +122,24 @@ def bitop(ctx: Context, args: Args) -> int:
         return 0
     ctx.budget.touch(length * len(values))
     numbers = (int.from_bytes(value, "big") << 8 * (length - len(value)) for value in values)
-    if name == b"NOT":
-        result = next(numbers) ^ ((1 << 8 * length) - 1)
-    else:
-        result = reduce(_OPERATIONS[name], numbers)
-    ctx.set_string(target, result.to_bytes(length, "big"))
+    ctx.set_string(target, _combined(name, numbers, length).to_bytes(length, "big"))
     ctx.notify(STRING_EVENT, "set", target)
     return length
+
+
+def _combined(name: bytes, numbers: Iterator[int], length: int) -> int:
+    """Apply an operator of BITOP to numbers of `length` bytes."""
+    if name in _OPERATIONS:
+        return reduce(_OPERATIONS[name], numbers)
+    if name in _FIRST_AND_OTHERS:
+        return _FIRST_AND_OTHERS[name](next(numbers), reduce(or_, numbers))
+    if name == b"NOT":
+        return next(numbers) ^ ((1 << 8 * length) - 1)
+    seen = repeated = 0  # ONE: the bits that exactly one source has.
+    for number in numbers:
+        repeated |= seen & number
+        seen |= number
+    return seen ^ repeated
 
 
 class Field(NamedTuple):

@@ -55,6 +55,8 @@ _HELP: Final = (
     "    Kill the currently executing Lua script.",
     "LOAD <script>",
     "    Load a script into the scripts cache without executing it.",
+    "SHOW <sha1>",
+    "    Return the text of a cached script.",
 )
 
 
@@ -124,6 +126,15 @@ def exists(ctx: Context, args: Args) -> Reply:
     """Tell for each SHA-1 whether the script cache has it."""
     ctx.spend(len(args))
     return [int(ctx.keyspace.scripts.get(name.lower()) is not None) for name in args[2:]]
+
+
+@command("SCRIPT|SHOW", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.READ, level=3)
+def show(ctx: Context, args: Args) -> Reply:
+    """Return the text of a script in the script cache."""
+    text = ctx.keyspace.scripts.get(args[2].lower())
+    if text is None:
+        raise ReplyError("NOSCRIPT", "No matching script.")
+    return text
 
 
 @command("SCRIPT|FLUSH", arity=-2, flags=NO_SCRIPT, kind=Kind.WRITE)

@@ -67,6 +67,8 @@ class Options(NamedTuple):
     """The unit of `amount`; None if there is no expiry option."""
     amount: bytes
     """The time itself, as the client sent it."""
+    condition: tuple[bytes, bytes] | None
+    """An option such as IFEQ, in upper case, and its operand."""
 
     def expire_at(self, moment: Moment, command: str) -> int:
         """Return the expire time that the options give. Raise ReplyError if Redis refuses it."""
@@ -74,19 +76,23 @@ class Options(NamedTuple):
         return expiry_of_option(moment, self.amount, self.unit, command)
 
 
-def parse_options(args: Args, start: int, flags: Collection[bytes]) -> Options:
+def parse_options(
+    args: Args, start: int, flags: Collection[bytes], conditions: Collection[bytes] = ()
+) -> Options:
     """Parse the options from position `start` on. Options may repeat; the last value wins.
 
     Args:
         args: The arguments of the command.
         start: Position of the first option.
         flags: The options that the command has besides EX, PX, EXAT and PXAT.
+        conditions: Its options with an operand. They exclude each other, and NX and XX.
 
     Raises:
         ReplyError: There is an unknown option, or two options that exclude each other.
     """
     given: set[bytes] = set()
     unit: TimeUnit | None = None
+    condition: tuple[bytes, bytes] | None = None
     amount = b""
     position = start
     while position < len(args):
@@ -97,11 +103,16 @@ def parse_options(args: Args, start: int, flags: Collection[bytes]) -> Options:
         elif unit in (None, TIME_UNITS.get(option)) and option in TIME_UNITS and position < len(args):
             unit, amount = TIME_UNITS[option], args[position]
             position += 1
+        elif option in conditions and (condition is None or condition[0] == option) and position < len(args):
+            condition = option, args[position]
+            position += 1
         else:
             raise syntax_error()
-    if given >= {b"NX", b"XX"} or (unit is not None and given & {b"KEEPTTL", b"PERSIST"}):
+    if (b"NX" in given) + (b"XX" in given) + (condition is not None) > 1:
         raise syntax_error()
-    return Options(given, unit, amount)
+    if unit is not None and (b"KEEPTTL" in given or b"PERSIST" in given):
+        raise syntax_error()
+    return Options(given, unit, amount, condition)
 
 
 def expiry_of_option(moment: Moment, amount: bytes, unit: TimeUnit, command: str) -> int:

@@ -163,7 +163,9 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
 @command("HSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def hscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some fields with their values."""
-    cursor, items = scan_elements(ctx, args, Hash, itemgetter(0))
+    cursor, items, names_only = scan_elements(ctx, args, Hash, itemgetter(0))
+    if names_only:
+        return [cursor, [field for field, _ in items]]
     return [cursor, [each for item in items for each in item]]
 
 

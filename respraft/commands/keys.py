@@ -52,6 +52,9 @@ SCAN_CALLS: Final = 50
 
 _CURSOR: Final = re.compile(rb"([+-]?)([0-9]{0,40})")
 
+_NAMES_ONLY: Final = {b"NOVALUES": b"HSCAN", b"NOSCORES": b"ZSCAN"}
+"""The options that leave out values or scores, and the command that has each."""
+
 _CURSORS: Final = 1 << 64
 
 _Elements = TypeVar("_Elements", Hash, Set, SortedSet)
@@ -165,7 +168,7 @@ def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
 def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     """Return the next cursor and some keys."""
     cursor = _parse_cursor(args[1])
-    pattern, count, type_name = _parse_scan_options(args)
+    pattern, count, type_name, _ = _parse_scan_options(ctx, args, 2)
     count = min(count, SCAN_COUNT_MAX)
     if ctx.compat.scans_in_bulk:
         limits = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
@@ -181,29 +184,29 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
 
 def scan_elements(
     ctx: Context, args: list[bytes], kind: type[_Elements], name: Callable[[Any], bytes]
-) -> tuple[bytes, list[Any]]:
+) -> tuple[bytes, list[Any], bool]:
     """The common part of HSCAN, SSCAN and ZSCAN.
 
     Args:
         ctx: The context.
-        args: command key cursor [MATCH pattern] [COUNT count].
+        args: command key cursor [MATCH pattern] [COUNT count] [NOVALUES | NOSCORES].
         kind: The type of the collection.
         name: Returns what the pattern must match in an element.
 
     Returns:
-        The next cursor, and some elements as `kind.scan` returns them.
+        The next cursor, some elements as `kind.scan` returns them, and whether only their names are wanted.
     """
     cursor = _parse_cursor(args[2])
     found = ctx.open(kind, args[1])
     if found.empty:  # Redis does not look at the options.
-        return b"0", []
-    pattern, count, type_name = _parse_scan_options(args[1:])
+        return b"0", [], False
+    pattern, count, type_name, names_only = _parse_scan_options(ctx, args, 3)
     if type_name is not None:
         raise syntax_error()
     matches = compile_glob(pattern, ctx.spend, has_limit=not ctx.budget.may_be_long)
     following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
     ctx.spend(len(elements))
-    return b"%d" % following, [element for element in elements if matches(name(element))]
+    return b"%d" % following, [element for element in elements if matches(name(element))], names_only
 
 
 def remove_all(ctx: Context, changed: Hash | Set | SortedSet, names: list[bytes]) -> int:
@@ -264,24 +267,29 @@ def _parse_cursor(text: bytes) -> int:
     return -value % _CURSORS if match[1] == b"-" else value
 
 
-def _parse_scan_options(args: list[bytes]) -> tuple[bytes, int, str | None]:
-    """Return pattern, count, and the name of a type or None."""
-    pattern, count, type_name = b"*", SCAN_COUNT, None
-    for at in range(2, len(args), 2):
-        option = args[at].upper()
-        if at + 1 == len(args):
+def _parse_scan_options(ctx: Context, args: list[bytes], start: int) -> tuple[bytes, int, str | None, bool]:
+    """Return pattern, count, the name of a type or None, and whether NOVALUES or NOSCORES is given."""
+    pattern, count, type_name, names_only = b"*", SCAN_COUNT, None, False
+    words = iter(args[start:])
+    for option in map(bytes.upper, words):
+        if option in _NAMES_ONLY and ctx.compat.scans_names_only:
+            owner = _NAMES_ONLY[option]
+            if args[0].upper() != owner:
+                raise ReplyError("ERR", f"{option.decode()} option can only be used in {owner.decode()}")
+            names_only = True
+        elif (value := next(words, None)) is None:
             raise syntax_error()
-        if option == b"COUNT":
-            count = parse_int64(args[at + 1])
+        elif option == b"COUNT":
+            count = parse_int64(value)
             if count < 1:
                 raise syntax_error()
         elif option == b"MATCH":
-            pattern = args[at + 1]
+            pattern = value
         elif option == b"TYPE":
-            type_name = args[at + 1].decode("latin-1").lower()
+            type_name = value.decode("latin-1").lower()
         else:
             raise syntax_error()
-    return pattern, count, type_name
+    return pattern, count, type_name, names_only
 
 
 def _has_type(ctx: Context, key: bytes, name: str) -> bool:

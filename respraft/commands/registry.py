@@ -12,6 +12,7 @@ from respraft.commands import (
     hash_expiry,
     hashes,
     hyperloglog,
+    increx,
     internal,
     keys,
     lists,
@@ -27,6 +28,7 @@ from respraft.commands import (
     stream_info,
     stream_reads,
     streams,
+    string_conditions,
     strings,
 )
 from respraft.commands import eval as eval_commands
@@ -35,6 +37,8 @@ from respraft.engine.table import CommandTable
 
 KEYSPACE_COMMANDS: Final = defined_in(
     strings,
+    string_conditions,
+    increx,
     hashes,
     hash_expiry,
     lists,

@@ -108,7 +108,7 @@ def smembers(ctx: Context, args: Args) -> Reply:
 @command("SSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def sscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some members."""
-    cursor, members = scan_elements(ctx, args, Set, bytes)
+    cursor, members, _ = scan_elements(ctx, args, Set, bytes)
     return [cursor, members]
 
 

@@ -31,18 +31,20 @@ class _Operation(NamedTuple):
     """Each with its weight."""
     aggregate: Aggregate
     with_scores: bool
+    counts: bool = False
+    """AGGREGATE COUNT: every score counts as 1, and the weights are added."""
 
 
 @command("ZUNION", arity=-3, flags=READONLY | MOVABLE_KEYS, more_keys=counted(1))
 def zunion(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
-    """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]."""
+    """ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]."""
     operation = _parse(ctx, args, 1)
     return members(sorted(_union(ctx, operation)), with_scores=operation.with_scores)
 
 
 @command("ZINTER", arity=-3, flags=READONLY | MOVABLE_KEYS, more_keys=counted(1))
 def zinter(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
-    """ZINTER numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]."""
+    """ZINTER numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]."""
     operation = _parse(ctx, args, 1)
     return members(sorted(_intersection(ctx, operation)), with_scores=operation.with_scores)
 
@@ -56,13 +58,13 @@ def zdiff(ctx: Context, args: list[bytes]) -> list[bytes] | Pairs:
 
 @command("ZUNIONSTORE", arity=-4, flags=WRITE | DENY_OOM | MOVABLE_KEYS, keys=FIRST, more_keys=counted(2))
 def zunionstore(ctx: Context, args: list[bytes]) -> int:
-    """ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]."""
+    """ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]."""
     return store(ctx, args[1], _union(ctx, _parse(ctx, args, 2)), "zunionstore")
 
 
 @command("ZINTERSTORE", arity=-4, flags=WRITE | DENY_OOM | MOVABLE_KEYS, keys=FIRST, more_keys=counted(2))
 def zinterstore(ctx: Context, args: list[bytes]) -> int:
-    """ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX]."""
+    """ZINTERSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]."""
     return store(ctx, args[1], _intersection(ctx, _parse(ctx, args, 2)), "zinterstore")
 
 
@@ -88,10 +90,11 @@ def zintercard(ctx: Context, args: list[bytes]) -> int:
 def _union(ctx: Context, operation: _Operation) -> list[bytes]:
     """Return the entries of the union."""
     scores: dict[bytes, float] = {}
+    counts = operation.counts
     for source, weight in sorted(operation.sources, key=_size):
         ctx.spend(len(source))
         for member, score in _scores(source):
-            new = _number(weight * score)
+            new = weight if counts else _number(weight * score)
             old = scores.get(member)
             scores[member] = new if old is None else operation.aggregate(old, new)
     return [encode_score(score) + member for member, score in scores.items()]
@@ -101,15 +104,19 @@ def _intersection(ctx: Context, operation: _Operation) -> list[bytes]:
     """Return the entries of the intersection."""
     (smallest, first_weight), *others = sorted(operation.sources, key=_size)
     ctx.spend(len(smallest) * len(operation.sources))
-    scores = {member: (score, _number(first_weight * score)) for member, score in _scores(smallest)}
+    counts = operation.counts
+    scores = {
+        member: first_weight if counts else _number(first_weight * score)
+        for member, score in _scores(smallest)
+    }
     for source, weight in others:
         found = _scores_of(source, list(scores))
         scores = {
-            member: (own, operation.aggregate(total, score * weight))
-            for (member, (own, total)), score in zip(scores.items(), found, strict=True)
+            member: operation.aggregate(total, weight if counts else score * weight)
+            for (member, total), score in zip(scores.items(), found, strict=True)
             if score is not None
         }
-    return [encode_score(total) + member for member, (_, total) in scores.items()]
+    return [encode_score(total) + member for member, total in scores.items()]
 
 
 def _difference(ctx: Context, operation: _Operation) -> list[bytes]:
@@ -167,7 +174,7 @@ def _greatest(total: float, score: float) -> float:
     return score if score > total else total
 
 
-_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": _least, b"MAX": _greatest}
+_AGGREGATES: Final[dict[bytes, Aggregate]] = {b"SUM": _sum, b"MIN": _least, b"MAX": _greatest, b"COUNT": _sum}
 
 
 # Arguments.
@@ -204,7 +211,7 @@ def _parse(ctx: Context, args: list[bytes], position: int, *, weighs: bool = Tru
     sources, options = _open_sources(ctx, args, position)
     weights = [1.0] * len(sources)
     aggregate: Aggregate = _sum
-    with_scores = False
+    with_scores = counts = False
     at = 0
     while at < len(options):
         option, left = options[at].upper(), len(options) - at - 1
@@ -214,13 +221,16 @@ def _parse(ctx: Context, args: list[bytes], position: int, *, weighs: bool = Tru
             weights = [_parse_weight(text) for text in options[at + 1 : at + taken]]
         elif option == b"AGGREGATE" and weighs and left and options[at + 1].upper() in _AGGREGATES:
             taken += 1
-            aggregate = _AGGREGATES[options[at + 1].upper()]
+            name = options[at + 1].upper()
+            aggregate, counts = _AGGREGATES[name], name == b"COUNT"
+            if counts and not ctx.compat.aggregates_count:
+                raise syntax_error()
         elif option == b"WITHSCORES" and position == 1:
             with_scores = True
         else:
             raise syntax_error()
         at += taken
-    return _Operation(list(zip(sources, weights, strict=True)), aggregate, with_scores)
+    return _Operation(list(zip(sources, weights, strict=True)), aggregate, with_scores, counts)
 
 
 def _parse_weight(text: bytes) -> float:

@@ -33,8 +33,8 @@ from respraft.engine.sampling import draw
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
 from respraft.keyspace.record import SORTED_SET
 from respraft.keyspace.sorted_sets import SortedSet
-from respraft.resp.errors import ReplyError, syntax_error
-from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs
+from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
+from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs, Reply
 
 _DRAWN_WITH_SCORES_MAX: Final = INT64_MAX // 2
 """The highest count that Redis takes for ZRANDMEMBER ... WITHSCORES."""
@@ -122,21 +122,33 @@ def zmscore(ctx: Context, args: list[bytes]) -> list[float | None]:
     return ctx.open(SortedSet, args[1]).scores(args[2:])
 
 
-@command("ZRANK", arity=3, flags=READONLY | FAST, keys=FIRST, work=2)
-def zrank(ctx: Context, args: list[bytes]) -> int | None:
-    """ZRANK key member."""
-    found = ctx.open(SortedSet, args[1])
-    spend_on_ranks(ctx, found, 1)
-    return found.rank(args[2])
+@command("ZRANK", arity=-3, flags=READONLY | FAST, keys=FIRST, level=3, earlier_arity=3, work=2)
+def zrank(ctx: Context, args: list[bytes]) -> Reply:
+    """ZRANK key member [WITHSCORE]."""
+    return _rank(ctx, args, reverse=False)
 
 
-@command("ZREVRANK", arity=3, flags=READONLY | FAST, keys=FIRST, work=2)
-def zrevrank(ctx: Context, args: list[bytes]) -> int | None:
-    """ZREVRANK key member."""
+@command("ZREVRANK", arity=-3, flags=READONLY | FAST, keys=FIRST, level=3, earlier_arity=3, work=2)
+def zrevrank(ctx: Context, args: list[bytes]) -> Reply:
+    """ZREVRANK key member [WITHSCORE]."""
+    return _rank(ctx, args, reverse=True)
+
+
+def _rank(ctx: Context, args: list[bytes], *, reverse: bool) -> Reply:
+    with_score = len(args) > 3
+    if with_score:
+        if len(args) > 4:
+            raise wrong_arity(args[0].decode("ascii").lower())
+        if args[3].upper() != b"WITHSCORE":
+            raise syntax_error()
     found = ctx.open(SortedSet, args[1])
     spend_on_ranks(ctx, found, 1)
     rank = found.rank(args[2])
-    return None if rank is None else len(found) - 1 - rank
+    if rank is None:
+        return NULL_ARRAY if with_score else None
+    if reverse:
+        rank = len(found) - 1 - rank
+    return [rank, found.score(args[2])] if with_score else rank
 
 
 @command("ZPOPMIN", arity=-2, flags=WRITE | FAST, keys=FIRST)
@@ -218,8 +230,10 @@ def zrandmember(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | Pairs 
 
 @command("ZSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def zscan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
-    """ZSCAN key cursor [MATCH pattern] [COUNT count]."""
-    cursor, entries = scan_elements(ctx, args, SortedSet, itemgetter(slice(SCORE_BYTES, None)))
+    """ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]."""
+    cursor, entries, names_only = scan_elements(ctx, args, SortedSet, itemgetter(slice(SCORE_BYTES, None)))
+    if names_only:
+        return [cursor, members_of(entries)]
     # Scores are bulk strings here, whatever the client's protocol.
     return [
         cursor,

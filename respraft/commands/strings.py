@@ -8,6 +8,7 @@ from fractions import Fraction
 from typing import Final
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, parse_options, remove_ttl
+from respraft.commands.string_conditions import meets
 from respraft.commands.strings_compiled import (
     get_many,
     incr_many,
@@ -16,6 +17,7 @@ from respraft.commands.strings_compiled import (
     set_many,
     setex_many,
 )
+from respraft.engine.arguments import parse_from
 from respraft.engine.context import Context
 from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
 from respraft.engine.definition import (
@@ -29,8 +31,10 @@ from respraft.engine.definition import (
     WRITE,
     Args,
     command,
+    counted,
 )
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, STRING_EVENT
+from respraft.engine.key_specs import VALUE_CONDITIONS
 from respraft.engine.numbers import (
     INT64_MIN,
     add_long_doubles,
@@ -63,11 +67,14 @@ def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
     if len(args) == 3:
         _set(ctx, key, value)
         return OK
-    options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"))
+    conditions = VALUE_CONDITIONS if ctx.compat.set_conditions else ()
+    options = parse_options(args, 3, (b"NX", b"XX", b"GET", b"KEEPTTL"), conditions)
     flags = options.flags
     expire_at = options.expire_at(ctx, "set") if options.unit is not None else NO_EXPIRE_TIME
     old = ctx.get_string(key) if b"GET" in flags else None
     if (b"NX" in flags and ctx.exists(key)) or (b"XX" in flags and not ctx.exists(key)):
+        return old
+    if options.condition is not None and not meets(ctx, key, *options.condition):
         return old
     if b"KEEPTTL" in flags:
         ctx.replace_string(key, value)
@@ -173,6 +180,34 @@ def msetnx(ctx: Context, args: Args) -> int:
     if any(ctx.exists(key) for key in args[1::2]):
         return 0
     _set_pairs(ctx, args)
+    return 1
+
+
+@command("MSETEX", arity=-4, flags=WRITE | DENY_OOM, more_keys=counted(1, 2), level=3, work=2)
+def msetex(ctx: Context, args: Args) -> int:
+    """Set many strings with one TTL, if all keys meet NX or XX; return 1 if so."""
+    count = parse_from(args[1], 1, "invalid numkeys value")
+    if count >= 1 << 31:
+        raise ReplyError("ERR", "invalid numkeys value")
+    end = 2 + 2 * count
+    if end > len(args):
+        raise ReplyError("ERR", "wrong number of key-value pairs")
+    options = parse_options(args, end, (b"NX", b"XX", b"KEEPTTL"))
+    expire_at = options.expire_at(ctx, "msetex") if options.unit is not None else NO_EXPIRE_TIME
+    ctx.spend(2 * count)
+    keys, flags = args[2:end:2], options.flags
+    if (b"NX" in flags and any(map(ctx.exists, keys))) or (b"XX" in flags and not all(map(ctx.exists, keys))):
+        return 0
+    for key, value in zip(keys, args[3:end:2], strict=True):
+        if b"KEEPTTL" in flags:
+            ctx.replace_string(key, value)
+        else:
+            ctx.set_string(key, value, expire_at=expire_at)
+        if expire_at:  # Unlike SET, Redis reports the TTL first.
+            ctx.notify(GENERIC_EVENT, "expire", key)
+        ctx.notify(STRING_EVENT, "set", key)
+        if expire_at and expire_at <= ctx.now_ms:
+            ctx.notify(EXPIRED_EVENT, "expired", key)
     return 1
 
 

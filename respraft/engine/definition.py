@@ -136,17 +136,18 @@ COUNT_DIGITS: Final = 10
 """A number of keys has fewer digits."""
 
 
-def counted(position: int) -> MoreKeys:
+def counted(position: int, step: int = 1) -> MoreKeys:
     """Return a function that finds keys after their number: ZUNION numkeys key [key ...].
 
     Args:
         position: Of the number.
+        step: From one key to the next.
     """
 
     def find(args: Args) -> list[bytes]:
         number = args[position]
         count = int(number) if number.isdigit() and len(number) < COUNT_DIGITS else 0
-        return args[position + 1 : position + 1 + count]
+        return args[position + 1 : position + 1 + count * step : step]
 
     return find
 

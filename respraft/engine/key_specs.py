@@ -10,8 +10,11 @@ all flags.
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from respraft.engine.definition import Args, Definition, keys_of
+from respraft.engine.definition import COUNT_DIGITS, Args, Definition, keys_of
 from respraft.engine.documentation import key_specifications
+
+VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
+"""The options of SET and DELEX that look at the value of the key."""
 
 _CHANGES: Final = frozenset(["insert", "delete", "update"])
 
@@ -79,8 +82,9 @@ def _found(specification: dict[str, Any], args: Args, start: int) -> list[bytes]
     how = specification["find_keys"]["spec"]
     if specification["find_keys"]["type"] == "keynum":
         number = args[start + how["keynumidx"]] if start + how["keynumidx"] < len(args) else b""
-        first = start + how["firstkey"]
-        return args[first : first + int(number)] if number.isdigit() and len(number) < 10 else []
+        first, step = start + how["firstkey"], how["keystep"]
+        count = int(number) if number.isdigit() and len(number) < COUNT_DIGITS else 0
+        return args[first : first + count * step : step]
     last = how["lastkey"]
     if last >= 0:
         end = start + last + 1
@@ -92,8 +96,19 @@ def _found(specification: dict[str, Any], args: Args, start: int) -> list[bytes]
 
 
 def _of_set(args: Args) -> list[KeyUse]:
-    gets = any(arg.upper() == b"GET" for arg in args[3:])
-    return [KeyUse(args[1], _READ_UPDATE if gets else _UPDATE)]
+    flags: Sequence[str] = _UPDATE
+    for arg in args[3:]:
+        option = arg.upper()
+        if option == b"GET":
+            return [KeyUse(args[1], _READ_UPDATE)]
+        if option in VALUE_CONDITIONS:
+            flags = ("RW", "update")
+    return [KeyUse(args[1], flags)]
+
+
+def _of_delex(args: Args) -> list[KeyUse]:
+    compares = any(arg.upper() in VALUE_CONDITIONS for arg in args[2:])
+    return [KeyUse(args[1], ("RW" if compares else "RM", "delete"))]
 
 
 def _of_bitfield(args: Args) -> list[KeyUse]:
@@ -119,6 +134,7 @@ def _of_sort(args: Args) -> list[KeyUse]:
 
 _SPECIAL: Final[dict[bytes, Callable[[Args], list[KeyUse]]]] = {
     b"SET": _of_set,
+    b"DELEX": _of_delex,
     b"BITFIELD": _of_bitfield,
     b"SORT": _of_sort,
     b"SORT_RO": lambda args: [KeyUse(args[1], _READ)],

@@ -19,6 +19,7 @@ from respraft.resp.errors import ReplyError, not_a_float, not_an_integer
 
 INT64_MIN: Final = -(1 << 63)
 INT64_MAX: Final = (1 << 63) - 1
+LONG_DOUBLE_MAX: Final = Fraction((1 << 16384) - (1 << 16320))
 
 LongDouble = Fraction | None
 """None stands for infinity. A command that meets it fails."""

@@ -13,6 +13,7 @@ from zlib import crc32
 
 import msgspec
 
+from respraft.compat import Compat
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.engine.arguments import parse_database
 from respraft.engine.budget import LOAD_UNITS_MAX
@@ -25,6 +26,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.documentation import published
 from respraft.engine.numbers import parse_int64
 from respraft.engine.resolver import Resolver
+from respraft.engine.script_info import INFO
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import FORGOTTEN
 from respraft.lua import functions
@@ -394,7 +396,9 @@ class Scripting:
             raise NeedsLogEntry  # Only reads know the id `+`.
         definition = _OWN.get(name) or self._resolver.find(args)
         if definition is None:
-            return _refuse(args, as_redis=ctx.compat.redis_edge_replies)
+            if name != b"INFO" or not ctx.compat.scripts_call_info:
+                return _refuse(args, ctx.compat)
+            definition = INFO
         try:
             reply = self._call(definition, args)
         except ReplyError as error:
@@ -476,10 +480,11 @@ def _allows(user: User, definition: Definition, args: Args) -> bool:
     return denial is None or denial.reason != COMMAND
 
 
-def _refuse(args: Args, *, as_redis: bool) -> ReplyError:
+def _refuse(args: Args, compat: Compat) -> ReplyError:
     """Return the error for a command that no script may call, or that does not exist."""
+    as_redis = compat.redis_edge_replies
     facts, name = published(), _published_name(args if as_redis else args[:1])
-    if name not in facts:
+    if name not in facts or not compat.has_commands_of(facts[name].get("level", 1)):
         return ReplyError("ERR", "Unknown Redis command called from script")
     arity = facts[name]["arity"]
     if as_redis and (len(args) < -arity or len(args) != arity > 0):

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from respraft.compat import LONG_COMMANDS_LEVEL
 from respraft.engine.definition import Args, Definition, Kind
-from respraft.resp.errors import ReplyError, unknown_command, unknown_subcommand
+from respraft.resp.errors import ReplyError, quoted, unknown_command, unknown_subcommand
 
 
 class CommandTable:
@@ -23,6 +23,7 @@ class CommandTable:
         allows: Callable[[int], bool] = lambda _level: True,
         *,
         refused: Mapping[bytes, str] | None = None,
+        absent: Mapping[bytes, str] | None = None,
         home: str = "",
     ) -> None:
         """Take definitions of commands and of subcommands, in any order.
@@ -31,6 +32,7 @@ class CommandTable:
             definitions: The commands.
             allows: Tells whether commands of a feature level may be used now (`Replica.allows`).
             refused: Other commands that clients may send, and why they are refused.
+            absent: Why commands are unknown, by their name or by its beginning up to a dot: `JSON.`.
             home: The global variable with this table, as `module:name`. A worker finds its own table there.
 
         Raises:
@@ -39,6 +41,7 @@ class CommandTable:
         self._allows = allows
         self._home = home
         self.refused: Final[Mapping[bytes, str]] = refused or {}
+        self.absent: Final[Mapping[bytes, str]] = absent or {}
         commands: dict[bytes, Definition] = {}
         subcommands: dict[bytes, dict[bytes, Definition]] = {}
         for definition in definitions:
@@ -81,7 +84,7 @@ class CommandTable:
         name = args[0]
         definition = self.by_name.get(name) or self.by_name.get(name.upper())
         if definition is None:
-            return self._refusal(name.upper()) or unknown_command(name, args[1:])
+            return self._refusal(name.upper()) or self._unknown(args)
         if definition.subcommands and len(args) > 1:
             subcommand = definition.subcommands.get(args[1].upper())
             if subcommand is None:
@@ -99,6 +102,13 @@ class CommandTable:
 
     def _is_long(self, definition: Definition, args: Args) -> bool:
         return definition.may_exceed and len(args) > definition.args_max and self.allows_long_commands()
+
+    def _unknown(self, args: Args) -> ReplyError:
+        family, dot, _ = args[0].upper().partition(b".")
+        reason = self.absent.get(family + dot)
+        if reason is None:
+            return unknown_command(args[0], args[1:])
+        return ReplyError("ERR", f"unknown command '{quoted(args[0])}': {reason}")
 
     def _refusal(self, name: bytes) -> ReplyError | None:
         reason = self.refused.get(name)

@@ -548,6 +548,7 @@ def _set_switches(core: Any, compat: Compat) -> None:
         compat.charges_script_overhead,
         compat.orders_object_keys,
         compat.bulk_codecs,
+        compat.scripts_have_server,
     )
 
 

@@ -85,7 +85,9 @@ class Server:
         self.node = node
         self.replica = node.replica
         self.config = node.config
-        self.table = CommandTable(table.commands, node.replica.allows, refused=table.refused)
+        self.table = CommandTable(
+            table.commands, node.replica.allows, refused=table.refused, absent=table.absent
+        )
         self.stop = stop
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
         self._keyspace = keyspace

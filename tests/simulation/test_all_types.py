@@ -14,6 +14,7 @@ _FUNCTIONS: Final = "tests/unit/lua/test_histories.py compares nodes that have r
 LEFT_OUT: Final = {
     "pfdebug": "Only tests use it.",
     "flushall": "It would delete the keys of the other databases, whose values the simulator knows.",
+    **dict.fromkeys(("delex", "delifeq", "increx", "msetex"), "A new line moves the seeds of the mutations."),
     **dict.fromkeys(("eval", "evalsha", "script|load", "script|flush"), _SCRIPTS),
     **dict.fromkeys(
         ("fcall", "function|load", "function|delete", "function|flush", "function|restore"), _FUNCTIONS

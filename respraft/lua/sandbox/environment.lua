@@ -31,7 +31,19 @@ end
 core.environment = protect(globals)
 core.environment_metatable = protect({ __index = core.refuse_unknown })
 globals._G = core.environment
-setmetatable(globals, { __index = core.refuse_unknown })
+
+-- Refuse the names that a table of globals lacks. With the switch, `server` is another name of its `redis`. It is
+-- no key of the table, because that would change the order of `pairs(_G)` without the switch.
+function core.close_globals(names)
+  local missing = { __index = core.refuse_unknown }
+  local with_server = setmetatable({ server = names.redis }, { __index = core.refuse_unknown })
+  table.insert(core.switches, function()
+    missing.__index = core.has_server and with_server or core.refuse_unknown
+  end)
+  return setmetatable(names, missing)
+end
+
+core.close_globals(globals)
 
 -- `("x"):rep(3)` works, and the real metatable stays hidden.
 debug.getmetatable("").__index = core.strings

@@ -109,7 +109,7 @@ function loading.log(...)
   if not silent then core.redis.log(...) end
 end
 local unknown = { __index = core.refuse_unknown }
-local loading_globals = setmetatable({ redis = protect(setmetatable(loading, unknown)) }, unknown)
+local loading_globals = core.close_globals({ redis = protect(setmetatable(loading, unknown)) })
 
 local view = { __index = globals }
 core.library_environment = protect(setmetatable({}, view))

@@ -304,9 +304,9 @@ end
 core.switches = {}
 
 -- `compat.py` explains the switches.
-function core.set_switches(shares_work, charges_overhead, orders_object_keys, has_bulk_codecs)
+function core.set_switches(shares_work, charges_overhead, orders_object_keys, has_bulk_codecs, has_server)
   core.shares_work, core.unordered_keys = shares_work, not orders_object_keys
   core.charges_overhead, core.ticks_are_free = charges_overhead, not charges_overhead
-  core.has_bulk_codecs = has_bulk_codecs
+  core.has_bulk_codecs, core.has_server = has_bulk_codecs, has_server
   for index = 1, #core.switches do core.switches[index]() end
 end

@@ -38,6 +38,8 @@ _FLAGS: Final = NO_SCRIPT | LOADING | STALE
 _HELP: Final = (
     "CACHING (YES|NO)",
     "    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
+    "CAPA <capability> [<capability> ...]",
+    "    Announce what the client can do. No capability has an effect.",
     "GETREDIR",
     "    Return the client ID we are redirecting to when tracking is enabled.",
     "GETNAME",
@@ -126,6 +128,12 @@ def setinfo(_server: ServerView, client: ClientView, args: Args) -> Reply:
         client.lib_version = check_printable(args[3], "lib-ver")
     else:
         raise ReplyError("ERR", f"Unrecognized option '{quoted(args[2])}'")
+    return OK
+
+
+@command("CLIENT|CAPA", arity=-3, flags=ALLOW_BUSY | _FLAGS, differs=True)
+def capa(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Accept any capability. `redirect` has no effect, because every node takes every command."""
     return OK
 
 

@@ -36,6 +36,8 @@ _HELP: Final = (
     "    Output format is an array where each array element is a map containing attributes of a link",
     "MYID",
     "    Return the node id.",
+    "MYSHARDID",
+    "    Return the id of the only shard.",
     "NODES",
     "    Return cluster configuration seen by node. Output format:",
     "    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
@@ -156,6 +158,12 @@ def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return 40 hex digits that are derived from the cluster id and the node id."""
     status = server.stats.raft_status()
     return node_name(status.cluster_id, status.node_id)
+
+
+@command("CLUSTER|MYSHARDID", arity=2, flags=LOADING | STALE, differs=True)
+def myshardid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
+    """Return 40 hex digits that are derived from the cluster id. All nodes are in this one shard."""
+    return node_name(server.stats.raft_status().cluster_id, NOBODY)
 
 
 @command("CLUSTER|LINKS", arity=2, flags=STALE, differs=True)

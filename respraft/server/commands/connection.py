@@ -24,10 +24,10 @@ from respraft.resp.errors import (
 )
 from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
 from respraft.server.commands.client import check_printable
-from respraft.server.commands.info import REDIS_VERSION
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
 from respraft.server.runtime.deferred import Deferred
+from respraft.version import REDIS_VERSION
 
 _RESET: Final = SimpleString("RESET")
 

@@ -10,7 +10,6 @@ from respraft.engine.definition import ADMIN, FAST, LOADING, NO_SCRIPT, READONLY
 from respraft.engine.documentation import help_reply
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply, Verbatim
-from respraft.server.commands.info import REDIS_VERSION
 from respraft.server.commands.views import ClientView, ServerView
 
 _HELP: Final = (
@@ -47,7 +46,7 @@ def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL, differs=True)
 def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Show one fixed picture and the version."""
-    text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {REDIS_VERSION}\n"
+    text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {version.REDIS_VERSION}\n"
     return Verbatim("txt", text.encode())
 
 

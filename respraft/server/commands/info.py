@@ -24,9 +24,6 @@ from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes
 from respraft.server.stats.status import MemberStatus, NodeState
 
-REDIS_VERSION: Final = "7.0.15"
-"""This server behaves like this version of Redis. Clients use it to decide which features they can use."""
-
 Fields = Mapping[str, str | int]
 
 _ALL: Final = (b"all", b"default", b"everything")
@@ -61,7 +58,7 @@ def _section(title: str, fields: Fields) -> str:
 def _server(server: ServerView) -> Fields:
     uptime_s = int(server.stats.uptime_s())
     return {
-        "redis_version": REDIS_VERSION,
+        "redis_version": version.REDIS_VERSION,
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_mode": "standalone",

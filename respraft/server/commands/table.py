@@ -28,7 +28,7 @@ from respraft.server.commands import (
     slowlog,
 )
 from respraft.server.commands import client as client_commands
-from respraft.server.commands.unsupported import REFUSED
+from respraft.server.commands.unsupported import ABSENT, REFUSED
 
 _LOCAL: Final = defined_in(connection, multi, pubsub, client_commands, command, config, info, raft)
 
@@ -52,5 +52,5 @@ _REDIS: Final = defined_in(
 )
 """What only the Redis server has, so that other state machines can have own commands with these names."""
 
-COMMANDS: Final = CommandTable((*KEYSPACE_COMMANDS, *_LOCAL, *_REDIS), refused=REFUSED)
+COMMANDS: Final = CommandTable((*KEYSPACE_COMMANDS, *_LOCAL, *_REDIS), refused=REFUSED, absent=ABSENT)
 """All commands of the Redis server."""

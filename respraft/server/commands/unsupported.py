@@ -62,3 +62,26 @@ REFUSED: Final = {
     b"SYNC": _COPY,
 }
 """By the name in upper case."""
+
+
+def _lacks(what: str, names: bytes) -> dict[bytes, str]:
+    return dict.fromkeys(names.split(), f"respraft has no {what}. See docs/differences.md of the project")
+
+
+ABSENT: Final = {
+    **_lacks("JSON type", b"JSON."),
+    **_lacks("probabilistic types except HyperLogLog", b"BF. CF. CMS. TDIGEST. TOPK."),
+    **_lacks("time series", b"TS."),
+    **_lacks("search", b"FT."),
+    **_lacks(
+        "arrays",
+        b"""ARCOUNT ARDEL ARDELRANGE ARGET ARGETRANGE ARGREP ARINFO ARINSERT ARLASTITEMS ARLEN ARMGET ARMSET
+        ARNEXT AROP ARRING ARSCAN ARSEEK ARSET""",
+    ),
+    **_lacks(
+        "vector sets",
+        b"VADD VCARD VDIM VEMB VGETATTR VINFO VISMEMBER VLINKS VRANDMEMBER VRANGE VREM VSETATTR VSIM",
+    ),
+}
+"""Commands of Redis 8 for types that respraft lacks: by their name, or by its beginning up to a dot. Their
+error begins with `unknown command`, because clients look for that to learn what a server has."""

@@ -54,6 +54,12 @@ def test_setinfo_shows_in_info() -> None:
     assert str(server.run(b"CLIENT SETINFO LIB x")) == "ERR Unrecognized option 'LIB'"
 
 
+def test_capa_accepts_any_capability() -> None:
+    server = FakeServer()
+    assert server.run(b"CLIENT CAPA redirect unknown") is OK
+    assert str(server.run(b"CLIENT CAPA")) == "ERR wrong number of arguments for 'client|capa' command"
+
+
 def test_info_is_a_line_in_the_form_of_redis() -> None:
     server = FakeServer()
     caller = server.caller
