@@ -27,8 +27,8 @@ LONG_COMMANDS_LEVEL: Final = 3
 """From this level on, a node accepts commands and transactions that only a worker can run."""
 
 
-class Compat:
-    """The switches of one feature level. Get one from `at_level`."""
+class _Released:
+    """The switches of the levels that are released. They do not change any more."""
 
     def __init__(self, level: int) -> None:
         self.level: Final = level
@@ -59,6 +59,13 @@ class Compat:
         """`notify-keyspace-events` is a setting of the whole cluster."""
         self.fans_out_client_commands: Final = level >= 2
         """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
+
+
+class Compat(_Released):
+    """The switches of one feature level. Get one from `at_level`."""
+
+    def __init__(self, level: int) -> None:
+        super().__init__(level)
 
         # Level 3.
 

@@ -154,7 +154,7 @@ def test_only_the_keys_of_msetex_count_for_acl_rules_and_tracking() -> None:
 )
 def test_a_command_of_a_missing_type_is_unknown_and_says_why(line: str, reason: str) -> None:
     error = Keyspace().refusal(line)
-    assert error.startswith(f"ERR unknown command '{line.split()[0]}'")
+    assert error.startswith(f"ERR unknown command '{line.split(maxsplit=1)[0]}'")
     assert reason in error
 
 
