@@ -66,6 +66,7 @@ MODULES: Final = (
     "respraft/keyspace/sorted_sets.py",
     "respraft/keyspace/stream_groups.py",
     "respraft/keyspace/stream_nodes.py",
+    "respraft/keyspace/stream_queues.py",
     "respraft/keyspace/stream_spans.py",
     "respraft/keyspace/streams.py",
     "respraft/keyspace/strings.py",

@@ -110,6 +110,10 @@ class Compat(_Released):
         """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
         self.reports_health: Final = level >= 3
         """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
+        self.stream_options: Final = level >= 3
+        """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
+        self.passes_empty_nodes: Final = level >= 3
+        """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
         self.set_conditions: Final = level >= 3

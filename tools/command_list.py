@@ -11,6 +11,8 @@ from tools.published import OF_REDIS_8
 from tools.source import find, one_line
 
 _WEIGHED: Final = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]"
+_TRIMMING: Final = "<MAXLEN | MINID> [= | ~] threshold [LIMIT count]"
+_POLICY: Final = "[KEEPREF | DELREF | ACKED]"
 
 _SYNTAX: Final = {
     "bitfield": "BITFIELD key [GET encoding offset | SET encoding offset value | "
@@ -26,6 +28,11 @@ _SYNTAX: Final = {
     "set": "SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] "
     "[EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
     "slaveof": "SLAVEOF NO ONE",
+    "xadd": f"XADD key [NOMKSTREAM] {_POLICY} [IDMP producer iid | IDMPAUTO producer] [{_TRIMMING}] <* | id> "
+    "field value [field value ...]",
+    "xreadgroup": "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] "
+    "[NOACK] STREAMS key [key ...] id [id ...]",
+    "xtrim": f"XTRIM key {_TRIMMING} {_POLICY}",
     "zinter": f"ZINTER {_WEIGHED} [WITHSCORES]",
     "zinterstore": f"ZINTERSTORE destination {_WEIGHED}",
     "zrank": "ZRANK key member [WITHSCORE]",

@@ -19,6 +19,11 @@ OF_REDIS_8: Final = {
     "digest": ("Get the XXH3 hash of a string, as 16 hex digits", "O(N) for N bytes"),
     "increx": ("Add to a number within bounds, and change its TTL", "O(1)"),
     "msetex": ("Set several strings with one TTL, all or none", "O(N) for N keys"),
+    "xackdel": ("Acknowledge entries in a group, and delete them as XDELEX does", "O(G) an id for G groups"),
+    "xcfgset": ("Set how many ids of a producer XADD IDMP remembers, and how long", "O(N) for N ids"),
+    "xdelex": ("Delete entries, with regard to the groups that need them", "O(G) an id for G groups"),
+    "xidmprecord": ("Give an entry an idempotent id, as if XADD IDMP had added it", "O(1)"),
+    "xnack": ("Release pending entries, so that any consumer can claim them at once", "O(1) an id"),
 }
 """Each with its summary and its complexity."""
 

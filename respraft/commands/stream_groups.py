@@ -1,13 +1,13 @@
-"""Consumer groups of streams: XGROUP, XACK, XPENDING, XCLAIM and XAUTOCLAIM."""
+"""Consumer groups of streams: XGROUP, XACK, XNACK, XPENDING, XCLAIM and XAUTOCLAIM."""
 
 from typing import Any, Final, NamedTuple
 
 from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
-from respraft.commands.stream_reads import active_consumer
-from respraft.commands.streams import entry_reply, find_stream
-from respraft.engine.charges import spend_on_nodes
+from respraft.commands.stream_reads import active_consumer, save_deliveries
+from respraft.commands.streams import entry_reply, find_stream, parse_positive
+from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
-from respraft.engine.costs import PENDING_ELEMENTS
+from respraft.engine.costs import PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.definition import (
     DENY_OOM,
     FAST,
@@ -24,7 +24,7 @@ from respraft.engine.definition import (
 from respraft.engine.documentation import help_reply
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.stream_groups import Consumer, Group, Pending
+from respraft.keyspace.stream_groups import NOBODY, Consumer, Group, Pending
 from respraft.keyspace.streams import LOWEST_ID, UNKNOWN_COUNT, Stream
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand
 from respraft.resp.replies import NULL_ARRAY, OK, Reply, SimpleString
@@ -94,7 +94,7 @@ def xgroup_destroy(ctx: Context, args: Args) -> int:
     group = _existing_stream(ctx, args[2]).group(args[3])
     if group is None:
         return 0
-    ctx.spend(group.pending + group.consumers)
+    ctx.spend(group.pending * _work_of_removal(group) + group.consumers)
     group.delete()
     ctx.notify(STREAM_EVENT, "xgroup-destroy", args[2])
     return 1
@@ -118,7 +118,7 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> int:
     consumer = group.consumer(args[4])
     if consumer is None:
         return 0
-    ctx.spend(consumer.pending)
+    ctx.spend(consumer.pending * _work_of_removal(group))
     group.delete_consumer(consumer)
     group.save()
     ctx.notify(STREAM_EVENT, "xgroup-delconsumer", args[2])
@@ -138,11 +138,43 @@ def xack(ctx: Context, args: Args) -> int:
     group = None if stream is None else stream.group(args[2])
     if group is None:
         return 0
-    ctx.spend(len(args) - 3)
+    ctx.spend((len(args) - 3) * _work_of_removal(group))
     acknowledged = sum(map(group.acknowledge, list(map(parse_id, args[3:]))))
     if acknowledged:
         group.save()
     return acknowledged
+
+
+@command("XNACK", arity=-7, flags=WRITE | FAST, keys=FIRST, level=3, work=20, work_each=4)
+def xnack(ctx: Context, args: Args) -> int:
+    """Take pending entries from their consumers, so that any consumer can claim them at once."""
+    stream, group = _claimed_group(ctx, args)
+    mode = args[3].upper()
+    if mode not in (b"SILENT", b"FAIL", b"FATAL"):
+        raise ReplyError("ERR", "mode must be SILENT, FAIL, or FATAL")
+    ctx.spend(len(args) - 4)
+    ids, given, forces = _parse_nack_options(args)
+    released = 0
+    for entry_id in ids:
+        pending = group.find(entry_id)
+        if pending is None:
+            if not forces:
+                continue
+            ctx.spend(PENDING_ELEMENTS)
+            spend_on_nodes(ctx, stream, 1)
+            if stream.get(entry_id) is None:
+                continue
+        deliveries = 0 if pending is None else pending.deliveries
+        if given is not None:
+            deliveries = given
+        elif mode != b"FAIL":
+            deliveries = INT64_MAX if mode == b"FATAL" else max(0, deliveries - 1)
+        spend_on_time_index(ctx, group)
+        group.release(entry_id, deliveries)
+        released += 1
+    if released:
+        save_deliveries(ctx, args[1], group, released)
+    return released
 
 
 @command("XPENDING", arity=-3, flags=READONLY, keys=FIRST, work=26)
@@ -163,9 +195,8 @@ def xpending(ctx: Context, args: Args) -> list[Any]:
     for pending in group.pending_entries(wanted.start, wanted.end, consumer=consumer):
         ctx.spend(1)
         if _is_idle(ctx, pending, wanted.idle_ms):
-            name = group.consumer_of(pending.consumer).name
-            idle_ms = max(0, ctx.now_ms - pending.delivered_ms)
-            found.append([format_id(pending.id), name, idle_ms, pending.deliveries])
+            idle_ms = -1 if pending.consumer == NOBODY else max(0, ctx.now_ms - pending.delivered_ms)
+            found.append([format_id(pending.id), group.owner_of(pending), idle_ms, pending.deliveries])
             if len(found) == wanted.most:
                 break
     ctx.budget.spend_more(len(found))
@@ -194,7 +225,7 @@ def xclaim(ctx: Context, args: Args) -> list[Any]:
             continue
         consumer = active_consumer(ctx, args[1], group, args[3])
         claimed.append(_claim(ctx, group, consumer, entry_id, fields, pending, claim))
-    group.save()
+    save_deliveries(ctx, args[1], group, len(claimed))
     return claimed
 
 
@@ -230,7 +261,7 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
             consumer = active_consumer(ctx, args[1], group, args[3])
             claimed.append(_claim(ctx, group, consumer, pending.id, fields, pending, claim))
     if found:
-        group.save()
+        save_deliveries(ctx, args[1], group, len(found))
     return [format_id(cursor), claimed, deleted]
 
 
@@ -281,8 +312,13 @@ def _claim(
 
 
 def _is_idle(ctx: Context, pending: Pending, idle_ms_min: int) -> bool:
-    """Tell whether an entry was delivered long enough ago."""
-    return idle_ms_min <= 0 or ctx.now_ms - pending.delivered_ms >= idle_ms_min
+    """Tell whether an entry was delivered long enough ago, or was released."""
+    return idle_ms_min <= 0 or ctx.now_ms - pending.delivered_ms >= idle_ms_min or pending.consumer == NOBODY
+
+
+def _work_of_removal(group: Group) -> int:
+    """Return the work of removing a pending entry."""
+    return 1 + TIME_INDEX_ELEMENTS if group.has_time_index else 1
 
 
 def _summary(ctx: Context, group: Group) -> list[Any]:
@@ -319,7 +355,7 @@ def _open_group(ctx: Context, args: Args) -> tuple[Stream, Group]:
 
 
 def _claimed_group(ctx: Context, args: Args) -> tuple[Stream, Group]:
-    """Return stream and group of XPENDING, XCLAIM and XAUTOCLAIM."""
+    """Return stream and group of XNACK, XPENDING, XCLAIM and XAUTOCLAIM."""
     stream = find_stream(ctx, args[1])
     group = None if stream is None else stream.group(args[2])
     if stream is None or group is None:
@@ -358,6 +394,35 @@ def _parse_group_options(args: Args, *, creates: bool) -> tuple[bool, int]:
         else:
             raise wrong_subcommand("XGROUP", args[1])
     return makes_stream, entries_read
+
+
+def _parse_nack_options(args: Args) -> tuple[list[bytes], int | None, bool]:
+    """Read IDS, RETRYCOUNT and FORCE of XNACK, in any order."""
+    texts: list[bytes] = []
+    deliveries: int | None = None
+    forces = False
+    at = 4
+    while at < len(args):
+        option, has_value = args[at].upper(), at + 1 < len(args)
+        if option == b"IDS" and has_value:
+            count = parse_positive(args[at + 1], "numids must be a positive integer")
+            texts = args[at + 2 : at + 2 + count]
+            if len(texts) < count:
+                raise ReplyError("ERR", "number of IDs doesn't match numids")
+            at += 1 + count
+        elif option == b"RETRYCOUNT" and has_value:
+            at += 1
+            deliveries = parse_int64(args[at])
+            if deliveries < 0:
+                raise ReplyError("ERR", "Invalid RETRYCOUNT value, must be >= 0")
+        elif option == b"FORCE":
+            forces = True
+        else:
+            raise ReplyError("ERR", f"Unrecognized XNACK option '{quoted(args[at])}'")
+        at += 1
+    if not texts:
+        raise ReplyError("ERR", "syntax error, expected IDS keyword")
+    return list(map(parse_id, texts)), deliveries, forces
 
 
 def _parse_pending_options(args: Args) -> _PendingOptions | None:

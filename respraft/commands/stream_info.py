@@ -1,5 +1,6 @@
 """XINFO: describes streams, consumer groups and consumers."""
 
+from collections import Counter
 from itertools import islice
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, K
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_groups import Group
+from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import UNKNOWN_COUNT, Stream
 from respraft.resp.errors import no_such_key, wrong_subcommand
 from respraft.resp.replies import Reply
@@ -43,6 +45,9 @@ def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
         b"entries-added": stream.added,
         b"recorded-first-entry-id": format_id(stream.first_id),
     }
+    producers = stream.producers()
+    if producers is not None:
+        reply |= _describe_producers(ctx, producers)
     options = [arg.upper() for arg in args[3:]]
     if not options:
         reply[b"groups"] = len(stream.groups())
@@ -109,6 +114,22 @@ def _existing_stream(ctx: Context, key: bytes) -> Stream:
     return stream
 
 
+def _describe_producers(ctx: Context, producers: Producers) -> dict[bytes, int]:
+    expired: Counter[bytes] = Counter()
+    for producer in producers.expired(ctx.now_ms):
+        ctx.spend(3)
+        expired[producer] += 1
+    tracked, iids = producers.count_without(expired)
+    return {
+        b"idmp-duration": producers.duration_s,
+        b"idmp-maxsize": producers.size_max,
+        b"pids-tracked": tracked,
+        b"iids-tracked": iids,
+        b"iids-added": producers.added,
+        b"iids-duplicates": producers.duplicates,
+    }
+
+
 def _entries_read(group: Group) -> int | None:
     return None if group.entries_read == UNKNOWN_COUNT else group.entries_read
 
@@ -121,7 +142,7 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
     for entry in islice(group.pending_entries(), count or None):
         ctx.spend(1)
         ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
-        name = group.consumer_of(entry.consumer).name
+        name = group.owner_of(entry)
         pending.append([format_id(entry.id), name, unix_ms(entry.delivered_ms), entry.deliveries])
     consumers = []
     for consumer in group.all_consumers():
@@ -144,6 +165,7 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
         b"entries-read": _entries_read(group),
         b"lag": stream.lag(group),
         b"pel-count": group.pending,
+        **({b"nacked-count": group.released} if group.released else {}),
         b"pending": pending,
         b"consumers": consumers,
     }

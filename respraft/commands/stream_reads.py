@@ -1,20 +1,21 @@
 """XREAD and XREADGROUP: new entries of several streams."""
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from respraft.commands.stream_ids import format_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.engine.blocking import Waits
-from respraft.engine.charges import spend_on_nodes
+from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
-from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS
+from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
-from respraft.engine.effects import STREAM_EVENT
+from respraft.engine.effects import PENDING_CHANGED, STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
-from respraft.keyspace.stream_groups import Consumer, Group
+from respraft.keyspace.stream_groups import Consumer, Group, Pending, idle_since
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, NullArray, PairMap
@@ -32,6 +33,8 @@ class _Options(NamedTuple):
     consumer: bytes
     acknowledged: bool
     """NOACK: the entries do not become pending."""
+    idle_ms: int | None
+    """CLAIM: pending entries come first that have been idle for so long."""
     keys: list[bytes]
     ids: list[bytes]
 
@@ -50,7 +53,8 @@ def read_keys(args: Args) -> list[bytes]:
     return []
 
 
-_OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_EARLIER_OPTION_LENGTHS: Final = {b"BLOCK": 2, b"COUNT": 2, b"GROUP": 3, b"NOACK": 1}
+_OPTION_LENGTHS: Final = {**_EARLIER_OPTION_LENGTHS, b"CLAIM": 2}
 
 
 def _for_keys(args: Args, places: Sequence[int], count: int) -> Args:
@@ -64,15 +68,18 @@ def _id_after(args: Args, place: int, count: int) -> bytes:
     return parse_id(args[place - count])
 
 
-def _block_timeout(args: Args) -> float | None:
+def _block_timeout(args: Args, lengths: dict[bytes, int] = _OPTION_LENGTHS) -> float | None:
     """Return how long XREAD or XREADGROUP blocks, in milliseconds; None without BLOCK."""
     timeout_ms = None
     at = 1
-    while at < len(args) - 1 and (option := args[at].upper()) in _OPTION_LENGTHS:
+    while at < len(args) - 1 and (option := args[at].upper()) in lengths:
         if option == b"BLOCK":
             timeout_ms = _parse_block(args[at + 1])
-        at += _OPTION_LENGTHS[option]
+        at += lengths[option]
     return timeout_ms
+
+
+_earlier_timeout: Final = partial(_block_timeout, lengths=_EARLIER_OPTION_LENGTHS)
 
 
 def _read_count(args: Args) -> int:
@@ -92,12 +99,20 @@ def _group_of(args: Args) -> bytes:
     return _parse_options(args, in_group=True).group
 
 
+def _idle_of(args: Args) -> int | None:
+    """Return the CLAIM of XREADGROUP."""
+    is_named = b"CLAIM" in map(bytes.upper, args)
+    return _parse_options(args, in_group=True).idle_ms if is_named else None
+
+
 @command(
     "XREAD",
     arity=-4,
     flags=READONLY | BLOCKING | MOVABLE_KEYS,
     more_keys=read_keys,
-    waits=Waits(_block_timeout, STREAM, _read_count, _for_keys, after=_id_after),
+    waits=Waits(
+        _block_timeout, STREAM, _read_count, _for_keys, after=_id_after, earlier_timeout=_earlier_timeout
+    ),
     work=10,
     differs=True,
 )
@@ -106,7 +121,7 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
 
     The id `+` of Redis 7.4 means the last entry, but not in a transaction or script that writes.
     """
-    options = _parse_options(args, in_group=False)
+    options = _parse_options(args, in_group=False, knows_claim=ctx.compat.stream_options)
     wanted: list[tuple[bytes, Stream, bytes]] = []
     last_ids: list[bytes] = []
     for key, text in zip(options.keys, options.ids, strict=True):
@@ -140,13 +155,21 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
     arity=-7,
     flags=WRITE | BLOCKING | MOVABLE_KEYS,
     more_keys=read_keys,
-    waits=Waits(_block_timeout, STREAM, _delivered_count, _for_keys, group=_group_of),
+    waits=Waits(
+        _block_timeout,
+        STREAM,
+        _delivered_count,
+        _for_keys,
+        group=_group_of,
+        idle_ms=_idle_of,
+        earlier_timeout=_earlier_timeout,
+    ),
     work=12,
 )
 def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
     """Deliver new entries to a consumer of a group, or return those that are pending for it."""
     ctx.spend(GROUP_ELEMENTS)
-    options = _parse_options(args, in_group=True)
+    options = _parse_options(args, in_group=True, knows_claim=ctx.compat.stream_options)
     starts = [
         _parse_group_id(ctx, key, options.group, text)
         for key, text in zip(options.keys, options.ids, strict=True)
@@ -156,13 +179,16 @@ def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
         stream, group = _open_group(ctx, key, options.group)
         spend_on_nodes(ctx, stream, 2)
         if after == _NEW:
-            entries = _deliver(ctx, key, stream, group, options)
+            read = _deliver if options.idle_ms is None else _claim_and_deliver
+            entries = read(ctx, key, stream, group, options)
             if not entries:
                 continue
         else:
+            if options.idle_ms is not None:  # As in Redis, the later keys have no CLAIM either.
+                options = options._replace(idle_ms=None)
             consumer = active_consumer(ctx, key, group, options.consumer)
             entries = _pending(ctx, stream, group, consumer, next_id(after) or HIGHEST_ID, options.most)
-        group.save()
+        save_deliveries(ctx, key, group, len(entries))
         found.append((key, entries))
     return PairMap(found) if found else NULL_ARRAY
 
@@ -175,6 +201,63 @@ def active_consumer(ctx: Context, key: bytes, group: Group, name: bytes) -> Cons
         ctx.notify(STREAM_EVENT, "xgroup-createconsumer", key)
     consumer.seen_ms = ctx.now_ms
     return consumer
+
+
+def save_deliveries(ctx: Context, key: bytes, group: Group, count: int) -> None:
+    """Store a group in which so many entries have got a time of delivery.
+
+    Clients that are blocked with CLAIM learn of it. They have made the time index of their group.
+    """
+    group.save()
+    if count and group.has_time_index:
+        ctx.spend(2 * TIME_INDEX_ELEMENTS * count)
+        ctx.notify(PENDING_CHANGED, "", key)
+
+
+def _claim_and_deliver(
+    ctx: Context, key: bytes, stream: Stream, group: Group, options: _Options
+) -> list[Any]:
+    """Return idle entries, then new ones. Each has its idle time and its number of earlier deliveries."""
+    assert options.idle_ms is not None, "the command has CLAIM"
+    is_changed = not group.has_time_index
+    spend_on_time_index(ctx, group)
+    group.make_time_index()
+    idle, deleted = _idle_entries(ctx, stream, group, options.idle_ms, options.most)
+    for pending in deleted:
+        group.pass_over(pending)
+    found: list[Any] = []
+    for pending, fields in idle:
+        consumer = active_consumer(ctx, key, group, options.consumer)
+        group.assign(pending.id, consumer, ctx.now_ms, min(pending.deliveries + 1, INT64_MAX))
+        idle_ms = ctx.now_ms - idle_since(pending.delivered_ms, ctx.unix_time)
+        found.append([format_id(pending.id), fields, idle_ms, pending.deliveries])
+    if not options.most or len(found) < options.most:
+        rest = options._replace(most=options.most and options.most - len(found))
+        found += [[*entry, 0, 0] for entry in _deliver(ctx, key, stream, group, rest)]
+    if not found and (is_changed or deleted):
+        group.save()
+    return found
+
+
+def _idle_entries(
+    ctx: Context, stream: Stream, group: Group, idle_ms: int, count: int
+) -> tuple[list[tuple[Pending, list[bytes]]], list[Pending]]:
+    """Return up to `count` idle entries with their fields, and the deleted ones that lie between them."""
+    idle: list[tuple[Pending, list[bytes]]] = []
+    deleted: list[Pending] = []
+    for pending in group.by_time():
+        ctx.spend(1 + PENDING_ELEMENTS)
+        if ctx.now_ms - idle_since(pending.delivered_ms, ctx.unix_time) < idle_ms:
+            break
+        spend_on_nodes(ctx, stream, 1)
+        entries = take_entries(ctx, stream.entries(pending.id, pending.id), 1)
+        if not entries:
+            deleted.append(pending)
+            continue
+        idle.append((pending, entries[0][1]))
+        if len(idle) == count:
+            break
+    return idle, deleted
 
 
 def _deliver(ctx: Context, key: bytes, stream: Stream, group: Group, options: _Options) -> list[Any]:
@@ -207,7 +290,10 @@ def _pending(
             found.append([format_id(pending.id), NULL_ARRAY])
         else:
             ctx.budget.spend_bytes(sum(map(len, fields)))
-            group.assign(pending.id, consumer, ctx.now_ms, pending.deliveries + 1)
+            is_highest = pending.deliveries >= INT64_MAX and ctx.compat.stream_options
+            group.assign(
+                pending.id, consumer, ctx.now_ms, INT64_MAX if is_highest else pending.deliveries + 1
+            )
             found.append(entry_reply((pending.id, fields)))
     return found
 
@@ -248,11 +334,12 @@ def _parse_group_id(ctx: Context, key: bytes, group: bytes, text: bytes) -> byte
     return _NEW if text == b">" else parse_id(text)
 
 
-def _parse_options(args: Args, *, in_group: bool) -> _Options:
+def _parse_options(args: Args, *, in_group: bool, knows_claim: bool = True) -> _Options:
     """Read the options of XREAD or XREADGROUP."""
     count = 0
     names: list[bytes] = []
     acknowledged = False
+    idle_ms: int | None = None
     at = 1
     while at < len(args):
         option, left = args[at].upper(), len(args) - at - 1
@@ -268,6 +355,9 @@ def _parse_options(args: Args, *, in_group: bool) -> _Options:
         elif option == b"NOACK":
             _check_in_group("NOACK", in_group=in_group)
             acknowledged = True
+        elif option == b"CLAIM" and left and knows_claim:
+            _check_in_group("CLAIM", in_group=in_group)
+            idle_ms = _parse_time(args[at + 1], "min-idle-time", "must be a positive integer")
         else:
             raise syntax_error()
         at += _OPTION_LENGTHS[option]
@@ -283,17 +373,21 @@ def _parse_options(args: Args, *, in_group: bool) -> _Options:
         raise ReplyError("ERR", "Missing GROUP option for XREADGROUP")
     group, consumer = names or (b"", b"")
     middle = len(streams) // 2
-    return _Options(count, group, consumer, acknowledged, streams[:middle], streams[middle:])
+    return _Options(count, group, consumer, acknowledged, idle_ms, streams[:middle], streams[middle:])
 
 
 def _parse_block(text: bytes) -> int:
+    return _parse_time(text, "timeout", "is negative")
+
+
+def _parse_time(text: bytes, name: str, if_negative: str) -> int:
     try:
-        timeout_ms = parse_int64(text)
+        time_ms = parse_int64(text)
     except ReplyError:
-        raise ReplyError("ERR", "timeout is not an integer or out of range") from None
-    if timeout_ms < 0:
-        raise ReplyError("ERR", "timeout is negative")
-    return timeout_ms
+        raise ReplyError("ERR", f"{name} is not an integer or out of range") from None
+    if time_ms < 0:
+        raise ReplyError("ERR", f"{name} {if_negative}")
+    return time_ms
 
 
 def _check_in_group(option: str, *, in_group: bool) -> None:

@@ -1,26 +1,33 @@
 """Streams: XADD, XRANGE, XDEL, XTRIM and others that work on the entries.
 
 XREAD and XREADGROUP are in `stream_reads.py`, consumer groups in `stream_groups.py`, XINFO in
-`stream_info.py`.
+`stream_info.py`, XDELEX and XACKDEL in `stream_deletes.py`, XCFGSET in `stream_producers.py`.
 """
 
+import struct
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from xxhash import xxh3_128_intdigest
+
 from respraft.commands.stream_ids import (
     MILLISECONDS_BYTES,
+    UINT64_MAX,
     format_id,
     make_id,
     parse_end,
     parse_id,
     parse_start,
+    previous_id,
 )
+from respraft.commands.stream_references import KEEPREF, POLICIES, References
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
+from respraft.engine.costs import IID_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, Pushes, command
 from respraft.engine.effects import STREAM_EVENT
-from respraft.engine.numbers import parse_int64
+from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
@@ -40,6 +47,9 @@ _SHORT_START: Final = 9
 """The options of an XADD are cached if they end before this argument."""
 
 _SHORT_START_BYTES: Final = 100
+
+_IDEMPOTENT: Final = {b"IDMP": 2, b"IDMPAUTO": 1}
+"""These options of XADD, and how many values each has."""
 
 
 class _Trimming(NamedTuple):
@@ -65,6 +75,11 @@ class _Options(NamedTuple):
     """What XADD says about the id: nothing, the milliseconds (8 bytes), or all of it (16 bytes)."""
     end: int
     """Where the id is, or would be."""
+    policy: bytes = KEEPREF
+    producer: bytes = b""
+    """Of IDMP or IDMPAUTO."""
+    iid: bytes = b""
+    """The idempotent id of IDMP."""
 
 
 _PLAIN: Final = _Options(creates=True, trimming=None, given_id=b"", end=2)
@@ -97,11 +112,37 @@ def entry_reply(entry: tuple[bytes, list[bytes]]) -> list[bytes | list[bytes]]:
     return [format_id(entry[0]), entry[1]]
 
 
+def parse_positive(text: bytes, message: str) -> int:
+    """Return a number above 0, or raise an error with this message."""
+    try:
+        number = parse_int64(text)
+    except ReplyError:
+        number = 0
+    if number < 1:
+        raise ReplyError("ERR", message)
+    return number
+
+
+def iid_of(fields: list[bytes]) -> bytes:
+    """Return the idempotent id of IDMPAUTO. The order of the pairs does not count.
+
+    It equals that of Redis, so a producer can repeat an entry after its stream has moved.
+    """
+    low_sum = high_sum = mixed = 0
+    for name, value in zip(fields[::2], fields[1::2], strict=True):
+        digest = xxh3_128_intdigest(name + len(name).to_bytes(8, "little") + value)
+        low_sum += digest & UINT64_MAX
+        high_sum += digest >> 64
+        mixed ^= digest
+    low, high = (half << 1 | half >> 63 for half in (mixed >> 64, mixed & UINT64_MAX))
+    return struct.pack("<QQ", (low_sum ^ low) & UINT64_MAX, (high_sum ^ high) & UINT64_MAX)
+
+
 @command("XADD", arity=-5, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, STREAM), work=1)
 def xadd(ctx: Context, args: Args) -> bytes | None:
     """Add an entry, and trim the stream if the options say so; return the id of the entry."""
     key = args[1]
-    options = _PLAIN if args[2] == b"*" else _options_of_xadd(args)
+    options = _PLAIN if args[2] == b"*" else _options_of_xadd(args, is_new=ctx.compat.stream_options)
     fields = args[options.end + 1 :]
     if not fields or len(fields) % 2:
         raise wrong_arity("xadd")
@@ -110,9 +151,14 @@ def xadd(ctx: Context, args: Args) -> bytes | None:
     stream = ctx.open(Stream, key) if options.creates else find_stream(ctx, key)
     if stream is None:
         return None
-    entry_id = _new_id(ctx, stream.last_id, options.given_id)
+    if options.producer:
+        entry_id, is_duplicate = _idempotent_id(ctx, stream, options, fields)
+        if is_duplicate:
+            return format_id(entry_id)
+    else:
+        entry_id = _new_id(ctx, stream.last_id, options.given_id)
     stream.append(entry_id, fields, spans=ctx.compat.trims_unread)
-    trimmed = _trim(ctx, stream, options.trimming)
+    trimmed = _trim(ctx, stream, options)
     ctx.save(key, stream, STREAM_EVENT, "xadd")
     if trimmed:
         ctx.notify(STREAM_EVENT, "xtrim", key)
@@ -122,9 +168,9 @@ def xadd(ctx: Context, args: Args) -> bytes | None:
 @command("XTRIM", arity=-4, flags=WRITE, keys=FIRST, work=8)
 def xtrim(ctx: Context, args: Args) -> int:
     """Remove the oldest entries; return how many."""
-    options = _parse_options(args, adds=False)
+    options = _parse_options(args, adds=False, is_new=ctx.compat.stream_options)
     stream = ctx.open(Stream, args[1])
-    trimmed = _trim(ctx, stream, options.trimming)
+    trimmed = _trim(ctx, stream, options)
     if trimmed:
         ctx.save(args[1], stream, STREAM_EVENT, "xtrim")
     return trimmed
@@ -138,7 +184,7 @@ def xdel(ctx: Context, args: Args) -> int:
         return 0
     ctx.spend(len(args) - 2)
     spend_on_nodes(ctx, stream, 2 * (len(args) - 2))
-    deleted = stream.delete(list(map(parse_id, args[2:])))
+    deleted = stream.delete(list(map(parse_id, args[2:])), passes_empty=ctx.compat.passes_empty_nodes)
     if deleted:
         ctx.save(args[1], stream, STREAM_EVENT, "xdel")
     return deleted
@@ -212,18 +258,56 @@ def _new_id(ctx: Context, last_id: bytes, given: bytes) -> bytes:
     return given
 
 
-def _trim(ctx: Context, stream: Stream, trimming: _Trimming | None) -> int:
+def _idempotent_id(
+    ctx: Context, stream: Stream, options: _Options, fields: list[bytes]
+) -> tuple[bytes, bool]:
+    """Return the id for XADD with IDMP or IDMPAUTO, and whether an earlier call has added that entry."""
+    ctx.spend(IID_ELEMENTS + (0 if options.iid else len(fields) // 2))
+    iid = options.iid or iid_of(fields)
+    producers = stream.open_producers()
+    known = producers.find(options.producer, iid, ctx.now_ms)
+    entry_id = known or _new_id(ctx, stream.last_id, b"")
+    if known is None:
+        producers.remember(options.producer, iid, entry_id, ctx.now_ms, ctx.now_ms)
+    else:
+        producers.duplicates = min(producers.duplicates + 1, INT64_MAX)
+    producers.save()
+    return entry_id, known is not None
+
+
+def _trim(ctx: Context, stream: Stream, options: _Options) -> int:
     """Remove the oldest entries; return how many."""
+    trimming = options.trimming
     if trimming is None:
         return 0
+    most = _usual_limit(ctx) if trimming.most is None else trimming.most
+    if options.policy != KEEPREF:
+        return _trim_by_policy(ctx, stream, trimming, options.policy, most)
     return stream.trim(
         ctx.spend,
         length=trimming.length,
         first=trimming.first,
         approximate=trimming.approximate,
-        most=_usual_limit(ctx) if trimming.most is None else trimming.most,
+        most=most,
         unread=ctx.compat.trims_unread,
+        passes_empty=ctx.compat.passes_empty_nodes,
     )
+
+
+def _trim_by_policy(ctx: Context, stream: Stream, trimming: _Trimming, policy: bytes, most: int) -> int:
+    """Trim with DELREF or ACKED. They look at each entry, so `~` only brings a limit."""
+    length = trimming.length
+    if not stream.length or (
+        trimming.first <= stream.first_id if length is None else stream.length <= length
+    ):
+        return 0
+    references = References(ctx, stream, policy)
+    high = references.highest_id
+    if length is None:
+        high = min(high, previous_id(trimming.first))
+    removed = stream.trim_chosen(ctx.spend, references.let_go, length=length or 0, high=high, most=most)
+    references.save()
+    return removed
 
 
 def _usual_limit(ctx: Context) -> int:
@@ -232,25 +316,31 @@ def _usual_limit(ctx: Context) -> int:
     return min(entries or TRIMMED_WITHOUT_NODES_MAX, TRIMMED_MAX)
 
 
-def _options_of_xadd(args: Args) -> _Options:
+def _options_of_xadd(args: Args, *, is_new: bool) -> _Options:
     """Parse the options of XADD, with a cache: most entries of a stream are added with the same options."""
     start = args[2:_SHORT_START]
     if b"*" in start:
         start = start[: start.index(b"*") + 1]
         if sum(map(len, start)) <= _SHORT_START_BYTES:
-            return _parse_start(*start)
-    return _parse_options(args, adds=True)
+            options = _parse_start(is_new, *start)
+            if options is not None:
+                return options
+    return _parse_options(args, adds=True, is_new=is_new)
 
 
 @lru_cache(maxsize=1000)
-def _parse_start(*start: bytes) -> _Options:
-    return _parse_options([b"XADD", b"", *start], adds=True)
+def _parse_start(is_new: bool, *start: bytes) -> _Options | None:
+    """Read the options up to the first `*`. None: it may be no id, but a producer or an idempotent id."""
+    if any(word.upper() in _IDEMPOTENT for word in start):
+        return None
+    return _parse_options([b"XADD", b"", *start], adds=True, is_new=is_new)
 
 
-def _parse_options(args: Args, *, adds: bool) -> _Options:
-    """Read the options of XTRIM, or those of XADD up to the id."""
+def _parse_options(args: Args, *, adds: bool, is_new: bool) -> _Options:
+    """Read the options of XTRIM, or those of XADD up to the id. `is_new`: see `Compat.stream_options`."""
     creates = True
-    given_id = b""
+    given_id = policy = b""
+    idempotent: list[bytes] = []
     trimming: _Trimming | None = None
     limit: int | None = None
     at = 2
@@ -270,13 +360,33 @@ def _parse_options(args: Args, *, adds: bool) -> _Options:
                 raise ReplyError("ERR", "The LIMIT argument must be >= 0.")
         elif adds and option == b"NOMKSTREAM":
             creates = False
+        elif is_new and option in POLICIES and not policy:
+            policy = option
+        elif is_new and adds and option in _IDEMPOTENT and left >= _IDEMPOTENT[option]:
+            if idempotent:
+                raise ReplyError("ERR", "syntax error, IDMP/IDMPAUTO specified multiple times")
+            idempotent = _checked_idempotent(option, args[at + 1 : at + 1 + _IDEMPOTENT[option]])
+            at += len(idempotent)
         elif adds:
             given_id = _parse_given_id(args[at])
+            if given_id and idempotent:
+                raise ReplyError(
+                    "ERR", "syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"
+                )
             break
         else:
             raise syntax_error()
         at += 1
-    return _Options(creates, _limited(trimming, limit, adds=adds), given_id, at)
+    trimming = _limited(trimming, limit, adds=adds)
+    return _Options(creates, trimming, given_id, at, policy or KEEPREF, *idempotent)
+
+
+def _checked_idempotent(option: bytes, values: list[bytes]) -> list[bytes]:
+    """Return the producer, and the idempotent id if the option has one."""
+    for value, name in zip(values, ("producer", "idempotent"), strict=False):
+        if not value:
+            raise ReplyError("ERR", f"syntax error, {option.decode('ascii')} requires a non-empty {name} ID")
+    return values
 
 
 def _parse_threshold(option: bytes, text: bytes, *, approximate: bool) -> _Trimming:

@@ -43,13 +43,19 @@ class Waits:
     after: Callable[[list[bytes], int, int], bytes] | None = None
     """For a command that only reads a stream: takes the command, the position of a key and the number of
     keys. Returns the id after which it wants entries."""
+    idle_ms: Callable[[list[bytes]], int | None] | None = None
+    """For a command with a group: returns for how long a pending entry must be idle so that the command
+    takes it. None: it takes no pending entries."""
+    earlier_timeout: Callable[[list[bytes]], float | None] | None = None
+    """`timeout` without `Compat.stream_options`. It decides which error a script gets."""
 
-    def may_wait(self, args: list[bytes]) -> bool:
+    def may_wait(self, args: list[bytes], *, is_earlier: bool = False) -> bool:
         """Tell whether a call may have to wait. Also true for an invalid timeout, which is refused later."""
         if self.type != STREAM:
             return True  # Only XREAD and XREADGROUP have an option for it.
         try:
-            return self.timeout(args) is not None
+            timeout = self.earlier_timeout if is_earlier else None
+            return (timeout or self.timeout)(args) is not None
         except ReplyError:
             return True
 

@@ -12,8 +12,10 @@ from respraft.engine.costs import (
     POPPED_ELEMENTS,
     RANK_ELEMENTS,
     REPEATED_BYTES,
+    TIME_INDEX_ELEMENTS,
 )
 from respraft.keyspace.collection import Value
+from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream
 
 
@@ -33,6 +35,12 @@ def spend_on_nodes(ctx: Context, stream: Stream, number: int) -> None:
     """Charge the work for finding some nodes of a stream."""
     if stream.nodes > 1:
         ctx.budget.spend_more(number * NODE_ELEMENTS)
+
+
+def spend_on_time_index(ctx: Context, group: Group) -> None:
+    """Charge the work for making the time index of a consumer group, unless it has one."""
+    if not group.has_time_index:
+        ctx.spend(group.pending * TIME_INDEX_ELEMENTS)
 
 
 def spend_on_pops(ctx: Context, changed: Value, count: int) -> None:

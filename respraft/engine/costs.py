@@ -112,6 +112,18 @@ STREAM_ELEMENTS: Final = 20
 PENDING_ELEMENTS: Final = 11
 """The work of delivering an entry again that is pending."""
 
+TIME_INDEX_ELEMENTS: Final = 4
+"""The work of adding a pending entry to the time index of its group, or of removing it."""
+
+REFERENCE_ELEMENTS: Final = 3
+"""The work of opening a group for DELREF or ACKED, and of acknowledging an entry there."""
+
+IID_ELEMENTS: Final = 60
+"""The work of storing an idempotent id, and of deleting those that it replaces."""
+
+FORGOTTEN_IID_ELEMENTS: Final = 6
+"""The work of XCFGSET for each idempotent id."""
+
 SPARSE_BYTES_PER_ELEMENT: Final = 10
 """Bytes of a small HyperLogLog that are read and written in the time of one element."""
 

@@ -46,6 +46,9 @@ NEW_EVENT: Final = 1 << 13
 KEY_READS: Final = 1 << 14
 """No effect, but wanted like one: the outcome of a script says whether it has read keys (`KeysRead`)."""
 
+PENDING_CHANGED: Final = 1 << 15
+"""A consumer group may have an entry for XREADGROUP CLAIM sooner than before. Only blocked clients care."""
+
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""
 

@@ -7,11 +7,13 @@ from itertools import islice
 from respraft.engine.context import Context
 from respraft.engine.definition import Definition
 from respraft.engine.disk_full import adds_data, full_node
+from respraft.engine.numbers import INT64_MAX
 from respraft.engine.revisions import revision_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List
-from respraft.keyspace.record import LIST, type_of
+from respraft.keyspace.record import LIST, STREAM, type_of
 from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.stream_groups import idle_since
 from respraft.keyspace.streams import Stream, next_id
 
 
@@ -52,6 +54,20 @@ class ReadyKeys:
         """Return the last delivered id of a consumer group; None if the stream has no such group."""
         found = self._reading(database).open(Stream, key).group(group)
         return None if found is None else found.last_id
+
+    def idle_since(self, database: int, key: bytes, group: bytes) -> int | None:
+        """Return since when the first entry for XREADGROUP CLAIM is idle; None if there is none.
+
+        A group without a time index gives the earliest of all times. Only a log entry can make the index.
+        """
+        is_stream = self.type_of(database, key) == STREAM
+        found = self._reading(database).open(Stream, key).group(group) if is_stream else None
+        if found is None:
+            return None
+        if not found.has_time_index:
+            return -INT64_MAX
+        delivered_ms = found.first_delivered_ms()
+        return None if delivered_ms is None else idle_since(delivered_ms, self._keyspace.unix_time)
 
     def entries_after(self, database: int, key: bytes, after: bytes, most: int) -> int:
         """Return how many entries of a stream have a higher id than `after`, but not more than `most`."""

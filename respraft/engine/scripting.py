@@ -364,7 +364,8 @@ class Scripting:
         if denial is not None:
             return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
         waits = definition.waits
-        if waits is not None and waits.type == STREAM and waits.may_wait(args):
+        is_earlier = not ctx.compat.stream_options
+        if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=is_earlier):
             spelled = args[0].decode("latin-1")
             return ReplyError("ERR", f"{spelled} command is not allowed with BLOCK option from scripts")
         if definition.kind is _WRITE:

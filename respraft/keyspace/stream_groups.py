@@ -8,8 +8,13 @@ short.
     c | group | consumer                         consumer: pending entries, last activity, name
     p | group | id                               pending entry: consumer, time and number of deliveries
     i | group | consumer | id                    index: the pending entries of a consumer
+    r | group | place                            id: the entries that XNACK has released, in that order
+    t | group | place                            id: the other pending entries, by the time of their delivery
 
-Keys that begin with `s` belong to `stream_spans.py`.
+The last two are the *time index* (`stream_queues.py`). A group gets it with its first XNACK or XREADGROUP
+CLAIM. From then on the rows of the group and of its pending entries are longer.
+
+Keys that begin with `s` belong to `stream_spans.py`, and those with `d` to `stream_producers.py`.
 """
 
 import struct
@@ -17,12 +22,19 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from respraft.keyspace.rows import Rows, end_of
+from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, time_at
+from respraft.keyspace.unix_time import UnixTime
+
+NOBODY: Final = 0
+"""The consumer of a released entry. Its time of delivery is 0."""
 
 _GROUPS: Final = b"g"
 _NAMES: Final = b"n"
 _CONSUMERS: Final = b"c"
 _PENDING: Final = b"p"
 _INDEX: Final = b"i"
+_RELEASED: Final = b"r"
+_BY_TIME: Final = b"t"
 
 _ID_BYTES: Final = 16
 _LOWEST_ID: Final = bytes(_ID_BYTES)
@@ -35,6 +47,7 @@ there meets few deleted rows, however many entries have passed through the group
 _group: Final = struct.Struct(">I16sq16sIQII")
 _consumer: Final = struct.Struct(">QQ")
 _pending: Final = struct.Struct(">IQQ")
+_time_index: Final = struct.Struct(">QQ16s16s")
 _number: Final = struct.Struct(">I").pack
 
 
@@ -45,6 +58,40 @@ class Pending(NamedTuple):
     consumer: int
     delivered_ms: int
     deliveries: int
+    place: bytes
+    """Where it is in the time index; empty without one."""
+
+
+class _TimeIndex:
+    """The pending entries of a group in the order in which XREADGROUP CLAIM takes them."""
+
+    __slots__ = ("delivered", "released", "released_count", "serial")
+
+    def __init__(self, rows: Rows, group: bytes, stored: bytes) -> None:
+        self.serial, self.released_count, first_released, first_delivered = _time_index.unpack(stored)
+        self.released = Queue(rows, _RELEASED + group, first_released)
+        self.delivered = Queue(rows, _BY_TIME + group, first_delivered)
+
+    def encode(self) -> bytes:
+        firsts = self.released.first(), self.delivered.first()
+        return _time_index.pack(self.serial, self.released_count, *firsts)
+
+    def queue_of(self, consumer: int) -> Queue:
+        return self.released if consumer == NOBODY else self.delivered
+
+    def add(self, entry_id: bytes, consumer: int, delivered_ms: int) -> bytes:
+        """Add an entry behind all others of its time, and return its place."""
+        self.serial += 1
+        place = make_place(delivered_ms, self.serial)
+        self.queue_of(consumer).add(place, entry_id)
+        if consumer == NOBODY:
+            self.released_count += 1
+        return place
+
+    def remove(self, pending: Pending) -> None:
+        self.queue_of(pending.consumer).remove(pending.place)
+        if pending.consumer == NOBODY:
+            self.released_count -= 1
 
 
 class Consumer:
@@ -75,6 +122,7 @@ class Group:
         "_loaded",
         "_number",
         "_rows",
+        "_times",
         "consumers",
         "entries_read",
         "last_id",
@@ -102,8 +150,11 @@ class Group:
             self.pending,
             self.consumers,
             self._last_consumer,
-        ) = _group.unpack(stored)
+        ) = _group.unpack_from(stored)
         self._number = _number(number)
+        self._times: _TimeIndex | None = None
+        if len(stored) > _group.size:
+            self._times = _TimeIndex(rows, self._number, stored[_group.size :])
 
     def save(self) -> None:
         """Store the group and its consumers."""
@@ -120,13 +171,16 @@ class Group:
             self.consumers,
             self._last_consumer,
         )
-        self._rows.put(_GROUPS + self.name, stored)
+        self._rows.put(_GROUPS + self.name, stored if self._times is None else stored + self._times.encode())
 
     def delete(self) -> None:
         """Delete the group with its consumers and pending entries."""
         self._rows.delete(_GROUPS + self.name)
         for kind in (_NAMES, _CONSUMERS, _PENDING, _INDEX):
             self._delete_all(kind + self._number)
+        if self._times is not None:
+            self._delete_all(_RELEASED + self._number)
+            self._delete_all(_BY_TIME + self._number)
 
     # Consumers.
 
@@ -147,6 +201,10 @@ class Group:
             self._loaded[number] = consumer
         return consumer
 
+    def owner_of(self, pending: Pending) -> bytes:
+        """Return the name of an entry's consumer; b"" for NOBODY."""
+        return b"" if pending.consumer == NOBODY else self.consumer_of(pending.consumer).name
+
     def all_consumers(self) -> list[Consumer]:
         """Return all consumers in the order of their names."""
         prefix = _NAMES + self._number
@@ -166,6 +224,8 @@ class Group:
         """Delete a consumer and its pending entries."""
         for pending in list(self.pending_entries(consumer=consumer)):
             self._rows.delete(_PENDING + self._number + pending.id)
+            if self._times is not None:
+                self._times.remove(pending)
         number = _number(consumer.number)
         self._delete_all(_INDEX + self._number + number)
         self._rows.delete(_NAMES + self._number + consumer.name)
@@ -179,21 +239,25 @@ class Group:
     def find(self, entry_id: bytes) -> Pending | None:
         """Return a pending entry, or None."""
         stored = self._rows.get(_PENDING + self._number + entry_id)
-        return None if stored is None else Pending(entry_id, *_pending.unpack(stored))
+        return None if stored is None else _decode_pending(entry_id, stored)
 
     def assign(self, entry_id: bytes, consumer: Consumer, delivered_ms: int, deliveries: int) -> None:
         """Make an entry pending for a consumer, or change how it is pending."""
         before = self.find(entry_id)
-        if before is None:
-            self.pending += 1
-            self._first_pending = min(self._first_pending, entry_id)
         if before is None or before.consumer != consumer.number:
             if before is not None:
                 self._take_from(before)
             consumer.pending += 1
             self._rows.put(self._index_key(consumer.number, entry_id), b"", new=True)
-        stored = _pending.pack(consumer.number, delivered_ms, deliveries)
-        self._rows.put(_PENDING + self._number + entry_id, stored, new=before is None)
+        self._store(entry_id, before, consumer.number, delivered_ms, deliveries)
+
+    def release(self, entry_id: bytes, deliveries: int) -> None:
+        """Make an entry pending for NOBODY, behind all other released entries."""
+        self.make_time_index()
+        before = self.find(entry_id)
+        if before is not None:
+            self._take_from(before)
+        self._store(entry_id, before, NOBODY, 0, deliveries)
 
     def acknowledge(self, entry_id: bytes) -> bool:
         """Remove an entry from the pending entries list (PEL); tell whether it was there."""
@@ -202,6 +266,8 @@ class Group:
             return False
         self._take_from(pending)
         self._rows.delete(_PENDING + self._number + entry_id)
+        if self._times is not None:
+            self._times.remove(pending)
         self.pending -= 1
         self._acknowledged += 1
         if self._acknowledged >= _ACKNOWLEDGED_MAX or not self.pending:
@@ -230,22 +296,91 @@ class Group:
             return
         for key, stored in self._rows.items(prefix + low, prefix + high + b"\0", reverse=reverse):
             entry_id = key[-_ID_BYTES:]
-            pending = (
-                self.find(entry_id) if consumer is not None else Pending(entry_id, *_pending.unpack(stored))
-            )
+            pending = self.find(entry_id) if consumer is not None else _decode_pending(entry_id, stored)
             assert pending is not None, "a consumer has an entry that is not pending"
             yield pending
 
+    # The time index.
+
+    @property
+    def has_time_index(self) -> bool:
+        return self._times is not None
+
+    @property
+    def released(self) -> int:
+        """Return how many pending entries have no consumer."""
+        return 0 if self._times is None else self._times.released_count
+
+    def make_time_index(self) -> None:
+        """Make the time index, unless there is one. Entries of the same time get the order of their ids."""
+        if self._times is None:
+            times = _TimeIndex(self._rows, self._number, _time_index.pack(0, 0, NO_PLACE, NO_PLACE))
+            for each in list(self.pending_entries()):
+                stored = _pending.pack(each.consumer, each.delivered_ms, each.deliveries)
+                place = times.add(each.id, each.consumer, each.delivered_ms)
+                self._rows.put(_PENDING + self._number + each.id, stored + place)
+            self._times = times
+
+    def by_time(self) -> Iterator[Pending]:
+        """Yield the entries of the time index, released ones first. The group must not change meanwhile."""
+        assert self._times is not None, "the caller has made the index"
+        for queue in (self._times.released, self._times.delivered):
+            for _, entry_id in queue.items():
+                pending = self.find(entry_id)
+                assert pending is not None, "the time index has an entry that is not pending"
+                yield pending
+
+    def first_delivered_ms(self) -> int | None:
+        """Return the time of the first entry of `by_time`; None if there is none."""
+        assert self._times is not None, "the caller has checked that there is an index"
+        place = min(self._times.released.first(), self._times.delivered.first())
+        return None if place == NO_PLACE else time_at(place)
+
+    def pass_over(self, pending: Pending) -> None:
+        """Leave an entry out of `by_time`, because the stream no longer has it. It stays pending."""
+        assert self._times is not None, "the entry comes from the index"
+        self._times.queue_of(pending.consumer).remove(pending.place)
+
+    def released_entries(self) -> list[Pending]:
+        """Return the entries without a consumer, in the order of their release. This reads the whole PEL."""
+        found = [each for each in self.pending_entries() if each.consumer == NOBODY] if self.released else []
+        return sorted(found, key=lambda each: each.place)
+
+    def _store(
+        self, entry_id: bytes, before: Pending | None, consumer: int, delivered_ms: int, deliveries: int
+    ) -> None:
+        """Write the row of a pending entry, and keep the time index up to date."""
+        if before is None:
+            self.pending += 1
+            self._first_pending = min(self._first_pending, entry_id)
+        stored = _pending.pack(consumer, delivered_ms, deliveries)
+        if self._times is not None:
+            if before is not None:
+                self._times.remove(before)
+            stored += self._times.add(entry_id, consumer, delivered_ms)
+        self._rows.put(_PENDING + self._number + entry_id, stored, new=before is None)
+
     def _take_from(self, pending: Pending) -> None:
-        """Take a pending entry from its consumer."""
-        self.consumer_of(pending.consumer).pending -= 1
-        self._rows.delete(self._index_key(pending.consumer, pending.id))
+        """Take a pending entry from its consumer, if it has one."""
+        if pending.consumer != NOBODY:
+            self.consumer_of(pending.consumer).pending -= 1
+            self._rows.delete(self._index_key(pending.consumer, pending.id))
 
     def _index_key(self, consumer: int, entry_id: bytes) -> bytes:
         return b"".join((_INDEX, self._number, _number(consumer), entry_id))
 
     def _delete_all(self, prefix: bytes) -> None:
         self._rows.delete_range(prefix, end_of(prefix))
+
+
+def idle_since(delivered_ms: int, unix_time: UnixTime) -> int:
+    """Return the log's time from which XREADGROUP CLAIM counts. A delivery at 0 is at Unix time 0."""
+    return delivered_ms or min(0, -unix_time.offset_ms)
+
+
+def _decode_pending(entry_id: bytes, stored: bytes) -> Pending:
+    consumer, delivered_ms, deliveries = _pending.unpack_from(stored)
+    return Pending(entry_id, consumer, delivered_ms, deliveries, stored[_pending.size :])
 
 
 def create_group(rows: Rows, name: bytes, number: int, last_id: bytes, entries_read: int) -> Group:

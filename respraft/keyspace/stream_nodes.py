@@ -14,7 +14,7 @@ An *id* is 16 bytes here: milliseconds and sequence, both big-endian. Ids are in
 """
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from respraft.keyspace import intset
@@ -149,6 +149,21 @@ def delete(node: bytes, entry_id: bytes) -> bytes | None:
         form = bytes((node[at] | _DELETED,))
         return b"".join((head, node[_NAMES_AT:at], form, node[at + 1 : id_end], node[_entry_end(node, at) :]))
     return None
+
+
+def delete_chosen(node: bytes, high: bytes, most: int, chooses: Callable[[bytes], bool]) -> bytes:
+    """Delete up to `most` entries with id <= high, the first ones for whose id `chooses` is true."""
+    first, live, count, size = _head.unpack_from(node)
+    parts: list[bytes] = []
+    kept = _NAMES_AT
+    for entry_id, at in _live_between(node, b"", high):
+        if len(parts) == most:
+            break
+        if chooses(entry_id):
+            id_end = at + 1 + (node[at] & _ID_LENGTH)
+            parts.append(node[kept:at] + _BYTES[node[at] | _DELETED] + node[at + 1 : id_end])
+            kept = _entry_end(node, at)
+    return _head.pack(first, live - len(parts), count, size) + b"".join(parts) + node[kept:]
 
 
 def drop_oldest(node: bytes, count: int) -> bytes:

@@ -69,13 +69,13 @@ class Spans:
             self.drop_to(self._front)
             self._rows.put(_SPANS + high, _counts.pack(count, live) + low, new=True)
 
-    def discount(self, key: bytes, *, keeps_node: bool) -> None:
-        """Note that the node with this key has lost an entry, or its row."""
+    def discount(self, key: bytes, entries: int = 1, *, keeps_node: bool) -> None:
+        """Note that the node with this key has lost entries, or its row."""
         for span in list(islice(self._behind(key), 1)):
             if not self._front < span.low <= key:
                 return
             if keeps_node:
-                self._rows.put(_SPANS + span.high, _counts.pack(span.nodes, span.live - 1) + span.low)
+                self._rows.put(_SPANS + span.high, _counts.pack(span.nodes, span.live - entries) + span.low)
             else:
                 self._rows.delete(_SPANS + span.high)
 

@@ -7,7 +7,7 @@ record, and XADD costs the same for a large one.
     record    head | the last node, unless it is full and large
 
 Consumer groups have their rows in the same collection, among its `o` rows (`stream_groups.py`). So have
-the spans of a long stream (`stream_spans.py`).
+the spans of a long stream (`stream_spans.py`), and its idempotent producers (`stream_producers.py`).
 """
 
 import struct
@@ -19,7 +19,8 @@ from respraft.keyspace.database import Database
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows
 from respraft.keyspace.stream_groups import Group, all_groups, create_group, find_group
-from respraft.keyspace.stream_spans import SPAN_NODES_MIN, Spans, ends_span
+from respraft.keyspace.stream_producers import Producers, find_producers
+from respraft.keyspace.stream_spans import NODE_BYTES_PER_WORK, SPAN_NODES_MIN, Spans, ends_span
 
 LOWEST_ID: Final = bytes(16)
 """The id 0-0. No entry has it."""
@@ -189,11 +190,11 @@ class Stream:
             return fields
         return None
 
-    def delete(self, ids: list[bytes]) -> int:
-        """Delete entries; return how many were there."""
+    def delete(self, ids: list[bytes], *, passes_empty: bool = False) -> int:
+        """Delete entries; return how many were there. `passes_empty`: see `Compat.passes_empty_nodes`."""
         deleted = sum([self._delete(entry_id) for entry_id in ids])
         if deleted:
-            self._find_first()
+            self._find_first(passes_empty=passes_empty)
         return deleted
 
     def trim(
@@ -205,6 +206,7 @@ class Stream:
         approximate: bool = False,
         most: int = 0,
         unread: bool = False,
+        passes_empty: bool = False,
     ) -> int:
         """Remove the oldest entries; return how many.
 
@@ -215,6 +217,7 @@ class Stream:
             approximate: Remove whole nodes only.
             most: Stop before more entries than this are removed; 0: no limit.
             unread: Drop many nodes at once. That gives other charges.
+            passes_empty: See `Compat.passes_empty_nodes`.
         """
         removed = steps = 0
         while self.nodes and (length is None or self.length > length):
@@ -250,8 +253,58 @@ class Stream:
                 high = self._row_with(first) if length is None else _behind(HIGHEST_ID)
                 removed += self._drop_nodes(high, min(surplus, most - removed) if most else surplus, spend)
         if removed or not self.length:
-            self._find_first()
+            self._find_first(passes_empty=passes_empty)
         return removed
+
+    def trim_chosen(
+        self,
+        spend: Callable[[int], None],
+        chooses: Callable[[bytes], bool],
+        *,
+        length: int,
+        high: bytes,
+        most: int,
+    ) -> int:
+        """Remove those of the oldest entries for whose id `chooses` is true; return how many.
+
+        As in Redis, this ends with the first node that `trim` would not remove whole.
+
+        Args:
+            spend: As in `trim`. So is `most`.
+            chooses: Is asked once for each entry, and charges that.
+            length: How many entries may stay.
+            high: Entries behind this id stay.
+        """
+        removed, key = 0, b""
+        while self.length > length:
+            node = self._node_behind(key)
+            if not node or nodes.first_id(node) > high:
+                break
+            spend(NODE_WORK + len(node) // NODE_BYTES_PER_WORK)
+            key, live = nodes.first_id(node), nodes.live_entries(node)
+            if most and removed + live > most:
+                break
+            is_last = self.length - live < length
+            changed = nodes.delete_chosen(node, high, self.length - length, chooses)
+            lost = live - nodes.live_entries(changed)
+            if lost or not live:
+                self._shrink(changed, lost)
+            removed += lost
+            if is_last:
+                break
+        if removed:
+            self._find_first(passes_empty=True)
+        return removed
+
+    # Idempotent producers.
+
+    def producers(self) -> Producers | None:
+        """Return the idempotent producers; None if the stream has never had any, nor settings for them."""
+        return find_producers(self._group_rows()) if self.collection else None
+
+    def open_producers(self) -> Producers:
+        """Return the idempotent producers, to change them. The stream may get its first rows."""
+        return self.producers() or Producers(self._group_rows(), None)
 
     # Consumer groups.
 
@@ -348,6 +401,13 @@ class Stream:
                 if key <= low:
                     return
 
+    def _node_behind(self, key: bytes) -> bytes:
+        """Return the first node whose first id is higher than a key; b"" if there is none."""
+        if self._stored_nodes:
+            for _, node in self._rows().items(max(self._front, _behind(key)), held=False):
+                return node
+        return self._node if nodes.first_id(self._node) > key else b""
+
     def _row_with(self, entry_id: bytes) -> bytes:
         """Return the key of the row in which an entry with this id must be."""
         if entry_id <= self._front:
@@ -411,11 +471,11 @@ class Stream:
         self.length -= dropped.live
         return dropped.live
 
-    def _discount(self, key: bytes, *, keeps_node: bool) -> None:
-        """Tell the spans that a node loses an entry, or its row."""
+    def _discount(self, key: bytes, entries: int = 1, *, keeps_node: bool) -> None:
+        """Tell the spans that a node loses entries, or its row."""
         is_stored = not self._node or key < nodes.first_id(self._node)
         if self._stored_nodes > SPAN_NODES_MIN and key != self._front and is_stored:
-            self._spans().discount(key, keeps_node=keeps_node)
+            self._spans().discount(key, entries, keeps_node=keeps_node)
 
     def _remove_row(self, key: bytes) -> None:
         self._discount(key, keeps_node=False)
@@ -432,18 +492,22 @@ class Stream:
         changed = nodes.delete(node, entry_id) if node else None
         if changed is None:
             return False
-        if nodes.live_entries(changed):
-            self._discount(nodes.first_id(node), keeps_node=True)
-            self._replace_node(changed)
+        self._shrink(changed, 1)
+        self.max_deleted_id = max(self.max_deleted_id, entry_id)
+        return True
+
+    def _shrink(self, node: bytes, lost: int) -> None:
+        """Store a node that has lost entries, or remove it if it has none left."""
+        if nodes.live_entries(node):
+            self._discount(nodes.first_id(node), lost, keeps_node=True)
+            self._replace_node(node)
         elif self._node and nodes.first_id(self._node) == nodes.first_id(node):
             self._node = b""
         else:
             self._remove_row(nodes.first_id(node))
         if not self._node:
             self._reopen_last_row()
-        self.length -= 1
-        self.max_deleted_id = max(self.max_deleted_id, entry_id)
-        return True
+        self.length -= lost
 
     def _reopen_last_row(self) -> None:
         """Move the last stored node back into the record if it belongs there."""
@@ -453,10 +517,15 @@ class Stream:
                 self._remove_row(key)
                 self._node = node
 
-    def _find_first(self) -> None:
+    def _find_first(self, *, passes_empty: bool) -> None:
         """Set `first_id` after entries were removed. The new first entry is not before the old one."""
-        before = self.first_id
-        self.first_id = nodes.first_live_id(self._first_node(), before) if self.length else LOWEST_ID
+        if not self.length:
+            self.first_id = LOWEST_ID
+            return
+        node = self._first_node()
+        while passes_empty and node and not nodes.live_entries(node):  # MINID can leave such a node.
+            node = self._node_behind(nodes.first_id(node))
+        self.first_id = nodes.first_live_id(node, self.first_id)
 
 
 def _behind(key: bytes) -> bytes:

@@ -316,6 +316,10 @@ class Server:
         assert self._keyspace is not None, "other state machines have no blocking commands"
         return self._keyspace.ready_keys(self.replica.log_time_ms)
 
+    def next_log_time_ms(self) -> int:
+        """Return about the time that a log entry would get now."""
+        return self.replica.next_log_time_ms
+
     def _give(self, answers: Iterable[Answer]) -> None:
         """Give the answers of a turn to the clients. It may have none if it applies or waits to apply."""
         clients = self.clients

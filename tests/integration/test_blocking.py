@@ -119,3 +119,19 @@ def test_a_short_timeout_gives_no_nil_after_an_acknowledged_push(clients: Client
         clients.begin("PING")
         short = command.replace(" 0", " 0.001")
         assert clients.send_behind(push.format("high", "high"), clients.worker, short) == wanted
+
+
+def test_a_consumer_on_a_follower_claims_entries_that_become_idle(
+    clients: Clients, steady_cluster: Cluster
+) -> None:
+    steady_cluster.wait_for_features()
+    clients.begin(f"{GROUPS} | XADD high 1-1 a b | XREADGROUP GROUP g other STREAMS high >")
+    command = "XREADGROUP GROUP g me CLAIM 3600000 BLOCK 0 STREAMS low high > >"
+    for deliveries, write in enumerate(
+        ("XNACK high g FAIL IDS 1 1-1", "XCLAIM high g other 0 1-1 IDLE 3599900 JUSTID")
+    ):
+        clients.block(command)
+        clients.write(write)
+        [[key, [entry]]] = clients.worker.read()
+        assert (key, entry[:2], entry[3]) == (b"high", ENTRY[0], deliveries + 1)
+        assert entry[2] >= 3_600_000

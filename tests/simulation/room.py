@@ -92,6 +92,10 @@ class Room:
         """Return an error whose code names the refusal."""
         return ReplyError(refusal.name, "refused")
 
+    def next_log_time_ms(self) -> int:
+        """See `blocking.Owner`."""
+        return self._node.replica.next_log_time_ms
+
     def ready_keys(self) -> ReadyKeys:
         """See `blocking.Owner`."""
         return self._node.machine.ready_keys(self._node.replica.log_time_ms)

@@ -11,10 +11,12 @@ from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
 _SCRIPTS: Final = "tests/support/accounts.py has the scripts of the simulator."
 _FUNCTIONS: Final = "tests/unit/lua/test_histories.py compares nodes that have run functions."
+_SEEDS: Final = "A new line moves the seeds of the mutations."
 LEFT_OUT: Final = {
     "pfdebug": "Only tests use it.",
     "flushall": "It would delete the keys of the other databases, whose values the simulator knows.",
-    **dict.fromkeys(("delex", "delifeq", "increx", "msetex"), "A new line moves the seeds of the mutations."),
+    **dict.fromkeys(("delex", "delifeq", "increx", "msetex"), _SEEDS),
+    **dict.fromkeys(("xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"), _SEEDS),
     **dict.fromkeys(("eval", "evalsha", "script|load", "script|flush"), _SCRIPTS),
     **dict.fromkeys(
         ("fcall", "function|load", "function|delete", "function|flush", "function|restore"), _FUNCTIONS

@@ -17,6 +17,8 @@ through the log, or through a read barrier if it only reads. If a try finds noth
   the element as soon as the push is answered, and other nodes do not try their clients for it.
 * **An element goes to at most one client**, because a try is a log entry that is executed once. If its client
   has gone meanwhile, the element is lost with the reply, as with LPOP.
+* **XREADGROUP CLAIM** also waits for the time at which a pending entry has been idle for long enough. A timer
+  brings a try then. This node only estimates the log's time: the try decides.
 * **A change of leader** does not end the wait. A try that was not executed is repeated.
 * **A long write** holds up tries. A client whose keys are empty gets nil at its timeout. A client for whom a
   key has an element waits until the long write has ended, because nil would be wrong.
@@ -39,6 +41,7 @@ from respraft.engine.effects import (
     DATABASE_CHANGED,
     GENERIC_EVENT,
     LIST_EVENT,
+    PENDING_CHANGED,
     PLACE_BITS,
     SORTED_SET_EVENT,
     STREAM_EVENT,
@@ -69,7 +72,9 @@ ARGUMENT_BYTES: Final = 50
 """Memory for each argument of its command, without the argument's text."""
 
 
-KINDS: Final = GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED
+KINDS: Final = (
+    GENERIC_EVENT | LIST_EVENT | SORTED_SET_EVENT | STREAM_EVENT | DATABASE_CHANGED | PENDING_CHANGED
+)
 """Effects after which a blocking command may find something."""
 
 KEYS_MAX: Final = 10_000
@@ -103,6 +108,9 @@ BARRIERS_AT_ONCE: Final = 100
 RETRY_S: Final = 0.1
 """Pause after a try that was refused and not executed, for instance because there is no leader."""
 
+CLAIM_PAUSE_S: Final = 0.01
+"""Pause after a try for an idle entry has found nothing, because this node's clock is ahead of the log's."""
+
 CHECK_S: Final = 1.0
 """How often to check whether another type has replaced a stream that a consumer of a group waits for. The
 effects of all types would say it at once, but they would cost something for each SET."""
@@ -126,6 +134,7 @@ class BlockedClient:
         "definition",
         "ending",
         "group",
+        "idle_ms",
         "key_count",
         "keys",
         "late",
@@ -158,9 +167,12 @@ class BlockedClient:
         self.takes = 0
         """See `Waits.takes`. 0 also for invalid arguments: its first try returns the error."""
         self.group: bytes | None = None
+        self.idle_ms: int | None = None
+        """See `Waits.idle_ms`."""
         with suppress(ReplyError):
             self.takes = waits.takes(args)
             self.group = None if waits.group is None else waits.group(args)
+            self.idle_ms = None if waits.idle_ms is None else waits.idle_ms(args)
         self.keys: dict[Name, list[int]] = {}
         """Each key that it waits for, with its positions among the keys of the command."""
         for place, key in enumerate(keys if self.takes else ()):
@@ -197,6 +209,27 @@ class BlockedClient:
         after = self.waits.after
         assert after is not None, "the caller has checked that the client only reads"
         return [after(self.args, place, self.key_count) for place in self.keys[name]]
+
+
+class Claimers:
+    """The clients of one queue that also take idle entries. The first one has waited longest."""
+
+    __slots__ = ("idle_ms", "last_since_ms", "last_tried", "pauses", "timer")
+
+    def __init__(self) -> None:
+        self.idle_ms: dict[BlockedClient, int] = {}
+        self.timer: asyncio.TimerHandle | None = None
+        """Serves the queue when an entry is idle for long enough."""
+        self.last_tried: BlockedClient | None = None
+        self.last_since_ms = 0
+        """Since when the entry was idle for which that client was tried."""
+        self.pauses = False
+        """See `CLAIM_PAUSE_S`."""
+
+    def stop_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
 
 
 class Request:
@@ -240,6 +273,10 @@ class Owner(Protocol):
 
     def ready_keys(self) -> ReadyKeys: ...
 
+    def next_log_time_ms(self) -> int:
+        """Return about the time that a log entry would get now."""
+        ...
+
 
 class BlockedClients:
     """The blocked clients of a node. Implements `EffectReceiver`."""
@@ -265,6 +302,7 @@ class BlockedClients:
         self._clock_s = clock_s
         # For each key and queue those who wait; the first one has waited longest.
         self._queues: dict[Name, dict[QueueName, dict[BlockedClient, None]]] = {}
+        self._claimers: dict[tuple[Name, QueueName], Claimers] = {}
         # For `_serve_changed`. Each queue has the log index of the effect that has changed it, or 0.
         self._changed: OrderedDict[tuple[Name, QueueName], int] = OrderedDict()
         self._serves = False  # `_serve_changed` is going to run.
@@ -304,6 +342,10 @@ class BlockedClients:
         self._by_client[client] = blocked
         for name in blocked.keys:
             self._queues.setdefault(name, {}).setdefault(blocked.queue, {})[blocked] = None
+            if blocked.idle_ms is not None:
+                self._claimers.setdefault((name, blocked.queue), Claimers()).idle_ms[blocked] = (
+                    blocked.idle_ms
+                )
         try:
             if timeout_ms:
                 blocked.timer = self._loop.call_later(timeout_ms / 1000, self._end, blocked)
@@ -427,7 +469,18 @@ class BlockedClients:
             return True
         if blocked.group is None:  # A list or a sorted set is never empty.
             return any(ready.type_of(*name) for name in blocked.keys)
-        return any(_available(ready, blocked, name, 1) != 0 for name in blocked.keys)
+        return self._finds(ready, blocked)
+
+    def _finds(self, ready: ReadyKeys, blocked: BlockedClient) -> bool:
+        """Tell whether a key has something for a client, or lacks its consumer group."""
+        if any(_available(ready, blocked, name, 1) != 0 for name in blocked.keys):
+            return True
+        idle_ms = blocked.idle_ms
+        if idle_ms is None:
+            return False
+        latest_ms = self._owner.next_log_time_ms() - idle_ms
+        times = [_idle_since(ready, name, blocked.group) for name in blocked.keys]
+        return any(since_ms is not None and since_ms <= latest_ms for since_ms in times)
 
     def _ask_for_new(self) -> None:
         """Request one barrier for all new clients, unless they are tried or served already."""
@@ -466,13 +519,15 @@ class BlockedClients:
                 self._look_last(blocked)
             else:
                 self._keep(blocked)
+                if blocked.idle_ms is not None:
+                    self._serve_with(blocked)  # This sets the timer.
 
     def _look_last(self, blocked: BlockedClient) -> None:
         """Give a client nil if its keys have nothing, not even for those who have waited longer."""
         self._serve_with(blocked)
         if _is_idle(blocked):
             ready = self._owner.ready_keys()
-            if any(_available(ready, blocked, name, 1) != 0 for name in blocked.keys):
+            if self._finds(ready, blocked):
                 self._try(blocked, names=_keys_to_try(ready, blocked))
             else:
                 self._finish(blocked, NULL_ARRAY)
@@ -572,6 +627,39 @@ class BlockedClients:
             return
         for blocked in due:
             self._try(blocked, name, _keys_to_try(ready, blocked))
+        if self._claimers:
+            self._serve_claimers(ready, name, first.queue)
+
+    def _serve_claimers(self, ready: ReadyKeys, name: Name, queue_name: QueueName) -> None:
+        """Try the first client for which a pending entry is idle for long enough, or set the timer.
+
+        One try at a time is enough, because its end serves the queue again.
+        """
+        claimers = self._claimers.get((name, queue_name))
+        if claimers is None or claimers.pauses:
+            return
+        claimers.stop_timer()
+        since_ms = _idle_since(ready, name, queue_name[1])
+        if since_ms is None:
+            return
+        idle_time = self._owner.next_log_time_ms() - since_ms
+        due = [blocked for blocked, idle_ms in claimers.idle_ms.items() if idle_ms <= idle_time]
+        if not due:
+            # The log's time may run differently from this node's clock, so no timer is long.
+            delay_s = min((min(claimers.idle_ms.values()) - idle_time) / 1000, CHECK_S)
+            claimers.timer = self._loop.call_later(delay_s, self._serve_soon, name, queue_name)
+        elif any(blocked.tried is not None for blocked in due):
+            return
+        elif claimers.last_tried is due[0] and claimers.last_since_ms == since_ms:
+            claimers.pauses = True
+            claimers.timer = self._loop.call_later(CLAIM_PAUSE_S, self._end_pause, claimers, name, queue_name)
+        else:
+            claimers.last_tried, claimers.last_since_ms = due[0], since_ms
+            self._try(due[0], name)
+
+    def _end_pause(self, claimers: Claimers, name: Name, queue_name: QueueName) -> None:
+        claimers.pauses, claimers.last_tried = False, None
+        self._serve_soon(name, queue_name)
 
     def _due(self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]) -> list[BlockedClient]:
         """Return the clients of a queue for whom the key has elements, without those that are tried.
@@ -799,6 +887,11 @@ class BlockedClients:
                 self._serve_soon(name, blocked.queue)  # The client may not have taken its element.
             if not queues:
                 del self._queues[name]
+            if blocked.idle_ms is not None:
+                claimers = self._claimers[name, blocked.queue]
+                del claimers.idle_ms[blocked]
+                if not claimers.idle_ms:
+                    self._claimers.pop((name, blocked.queue)).stop_timer()
         self._keys_bytes -= blocked.memory_bytes
         del self._by_client[blocked.client]
         self._new.pop(blocked, None)
@@ -828,6 +921,11 @@ def _available(ready: ReadyKeys, blocked: BlockedClient, name: Name, most: int) 
         min(blocked.ids_for(name)) if blocked.group is None else ready.last_delivered(*name, blocked.group)
     )
     return None if after is None else ready.entries_after(*name, after, most)
+
+
+def _idle_since(ready: ReadyKeys, name: Name, group: bytes | None) -> int | None:
+    """Return since when the first pending entry of a group is idle; None if there is none."""
+    return None if group is None else ready.idle_since(name[0], name[1], group)
 
 
 def _keys_to_try(ready: ReadyKeys, blocked: BlockedClient) -> list[Name] | None:

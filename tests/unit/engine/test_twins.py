@@ -21,6 +21,7 @@ from respraft.storage.state_thread import ThreadedStateStore
 from tests.simulation.all_types import DATABASES, WORDS, draw_command
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.support.small_limits import rows_soon
+from tests.unit.commands.test_stream_options import AHEAD, draw_lines
 from tests.unit.storage.by_hand import ByHand
 
 NOON = 1_700_000_000_000
@@ -179,3 +180,25 @@ def test_a_walk_over_keys_is_charged_the_same_after_a_restart(walk):
     twins[1].machine.restore(twins[1].store)
     first, second = (twin.apply(2, NOON + 20, [encode_transaction([walk], [0])], 0) for twin in twins)
     assert first == second
+
+
+@pytest.mark.slow
+def test_twins_agree_on_the_newer_options_of_streams():
+    rng = random.Random(0)
+    plain, *others = Twin(), Twin(random.Random(1)), Twin(random.Random(2))
+    lines = ["CONFIG SET stream-node-max-entries 3", f"XADD s {AHEAD}-0 a b", "XCFGSET s IDMP-DURATION 1"]
+    lines += ["XGROUP CREATE s g 0", "XGROUP CREATE s h 0"]
+    added = 0
+    for index in range(1, 400):
+        commands = [line.encode().split() for line in lines]
+        commands = [each for each in commands if lookup(each[0]).kind is not Kind.READ]
+        if index > 1 and rng.random() < 0.1:  # All of it is undone.
+            commands += [[b"SADD", b"set", b"x"], [b"SRANDMEMBER", b"set", b"-100000000"]]
+            commands = [encode_transaction(commands, [0] * len(commands))]
+        entry = index, NOON + 50 * index, commands, 0
+        expected = plain.apply(*entry)
+        assert not any(b"internal error" in reply for reply in expected[0])
+        assert [twin.apply(*entry) for twin in others] == [expected] * 2, index
+        added = max([added, *[int(reply.partition(b"-")[2]) for reply in expected[0] if reply[:1] == b"$"]])
+        lines = [line for _ in range(4) for line in draw_lines(rng, added) if not line.startswith("XINFO")]
+    assert added > 100 and len({twin.machine.digest() for twin in (plain, *others)}) == 1

@@ -10,6 +10,7 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.acl import User
+from respraft.engine.effects import ALL_EFFECTS, PENDING_CHANGED
 from respraft.engine.multi import encode_transaction
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.node.replies import give
@@ -75,6 +76,9 @@ class Node:
         """Groups with writes wait, until `refuse_held` or `withdraw`."""
         self.stands_still = False
         """The event loop makes no pass, so groups and effects wait."""
+        self.clock_error_ms = 0
+        """How far this node's estimate of the log's time is ahead."""
+        self.keyspace.machine.want_effects(ALL_EFFECTS | PENDING_CHANGED)
         self._effects = EffectQueue(want=lambda _kinds: None, call_soon=self.loop.call_soon)
         loop = cast(asyncio.AbstractEventLoop, self.loop)
         self.blocked = BlockedClients(
@@ -181,6 +185,9 @@ class Node:
     def ready_keys(self) -> ReadyKeys:
         self.looks += 1
         return self.keyspace.machine.ready_keys(self.keyspace.now_ms)
+
+    def next_log_time_ms(self) -> int:
+        return self.keyspace.now_ms + self.clock_error_ms
 
 
 def code_of(reply: Deferred) -> str:

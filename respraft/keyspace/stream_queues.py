@@ -1,0 +1,72 @@
+"""Queues in the rows of a stream: its pending entries by time, and its idempotent ids by age.
+
+Rows come at the end of a queue and go at its front, which leaves deleted rows there. So the owner stores the
+place of the first row, and a search begins at that place.
+
+    place    time (8) | serial number (8)
+"""
+
+import struct
+from collections.abc import Iterator
+from typing import Final
+
+from respraft.keyspace.rows import Rows, end_of
+
+NO_PLACE: Final = b"\xff" * 16
+"""The first place of an empty queue."""
+
+_place: Final = struct.Struct(">QQ")
+
+
+def make_place(time_ms: int, serial: int) -> bytes:
+    """Return a place. Rows of the same time are in the order of their serial numbers."""
+    return _place.pack(time_ms, serial)
+
+
+def time_at(place: bytes) -> int:
+    """Return the time of a place."""
+    return int.from_bytes(place[:8], "big")
+
+
+class Queue:
+    """The rows with one prefix, in the order of their places."""
+
+    __slots__ = ("_first", "_has_lost_first", "_prefix", "_rows")
+
+    def __init__(self, rows: Rows, prefix: bytes, first: bytes = NO_PLACE) -> None:
+        """Open a queue. `first` is what `first` has returned after the last change."""
+        self._rows = rows
+        self._prefix = prefix
+        self._first = first
+        self._has_lost_first = False
+
+    def first(self) -> bytes:
+        """Return the place of the first row, or NO_PLACE."""
+        if self._has_lost_first:
+            self._has_lost_first = False
+            place, _ = next(self.items(), (NO_PLACE, b""))
+            self._first = place
+        return self._first
+
+    def add(self, place: bytes, value: bytes) -> None:
+        """Add a row at a place that no row ever had."""
+        self._rows.put(self._prefix + place, value, new=True)
+        self._first = min(self._first, place)
+
+    def get(self, place: bytes) -> bytes:
+        """Return the value of a row that is there."""
+        value = self._rows.get(self._prefix + place)
+        assert value is not None, "a queue has lost a row"
+        return value
+
+    def remove(self, place: bytes) -> None:
+        """Delete a row, if it is there."""
+        self._rows.delete(self._prefix + place)
+        if place == self._first:
+            self._has_lost_first = True
+
+    def items(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield place and value of each row. The queue must not change meanwhile."""
+        if self._first != NO_PLACE:
+            for key, value in self._rows.items(self._prefix + self._first, end_of(self._prefix)):
+                yield key[len(self._prefix) :], value
