@@ -27,7 +27,7 @@ def digest(ctx: Context, args: Args) -> bytes | None:
     return None if record is None else _digest(ctx, args[1])
 
 
-@command("DELEX", arity=-2, flags=WRITE | FAST, keys=FIRST, level=3, work=3)
+@command("DELEX", arity=-2, flags=WRITE | FAST, keys=FIRST, level=3, work=5)
 def delex(ctx: Context, args: Args) -> int:
     """Delete a key of any type, or a string that meets a condition; return 1 if so."""
     if len(args) not in (2, 4):
@@ -46,7 +46,7 @@ def delex(ctx: Context, args: Args) -> int:
     return _delete(ctx, key) if meets(ctx, key, condition, args[3]) else 0
 
 
-@command("DELIFEQ", arity=3, flags=WRITE | FAST, keys=FIRST, level=3, work=2)
+@command("DELIFEQ", arity=3, flags=WRITE | FAST, keys=FIRST, level=3, work=4)
 def delifeq(ctx: Context, args: Args) -> int:
     """Delete a string that has this value; return 1 if so."""
     return _delete(ctx, args[1]) if meets(ctx, args[1], b"IFEQ", args[2]) else 0
