@@ -42,6 +42,7 @@ def connect(cluster: Cluster, node_id: int) -> Client:
 @pytest.fixture
 def clients(shared_cluster: Cluster) -> Iterator[tuple[Client, Client]]:
     """An administrator, and a client of the user `limited` on another node."""
+    shared_cluster.wait_for_features()
     admin, limited = connect(shared_cluster, 1), connect(shared_cluster, 2)
     assert admin.ask("ACL SETUSER limited reset on nopass ~* &* +@all") == [b"OK"]
     assert limited.ask("AUTH limited x") == [b"OK"]
