@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from respraft.keyspace import stream_groups
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import undo
-from respraft.keyspace.stream_groups import Group
+from respraft.keyspace.stream_groups import NOBODY, Group
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -41,7 +41,7 @@ class StreamMachine(RuleBasedStateMachine):
         self.stream = Stream(self.keyspace.databases[0], 0, b"")
         self.entries: dict[int, list[bytes]] = {}
         self.last = 0
-        self.groups: dict[bytes, dict[int, tuple[bytes, int, int]]] = {}
+        self.groups: dict[bytes, dict[int, tuple[bytes | None, int, int]]] = {}
         self.consumers: dict[bytes, set[bytes]] = {}
 
     def teardown(self) -> None:
@@ -72,7 +72,9 @@ class StreamMachine(RuleBasedStateMachine):
     def delete(self, data: st.DataObject, count: int) -> None:
         ids = [self.ids(data) for _ in range(count)]
         found = set(ids) & set(self.entries)
-        assert self.stream.delete([number.to_bytes(16, "big") for number in ids]) == len(found)
+        assert self.stream.delete([number.to_bytes(16, "big") for number in ids], passes_empty=True) == len(
+            found
+        )
         for number in found:
             del self.entries[number]
 
@@ -80,7 +82,9 @@ class StreamMachine(RuleBasedStateMachine):
     def trim_to_length(self, length: int, approximate: bool, most: int) -> None:
         surplus = max(0, len(self.entries) - length)
         self.trimmed(
-            self.stream.trim(spend_nothing, length=length, approximate=approximate, most=most),
+            self.stream.trim(
+                spend_nothing, length=length, approximate=approximate, most=most, passes_empty=True
+            ),
             surplus,
             exact=not approximate and not most,
         )
@@ -91,11 +95,30 @@ class StreamMachine(RuleBasedStateMachine):
         surplus = sum(number < first for number in self.entries)
         self.trimmed(
             self.stream.trim(
-                spend_nothing, first=first.to_bytes(16, "big"), approximate=approximate, most=most
+                spend_nothing,
+                first=first.to_bytes(16, "big"),
+                approximate=approximate,
+                most=most,
+                passes_empty=True,
             ),
             surplus,
             exact=not approximate and not most,
         )
+
+    @rule(data=st.data(), modulus=st.integers(1, 3))
+    def trim_chosen(self, data: st.DataObject, modulus: int) -> None:
+        high = self.ids(data)
+        chosen = [number for number in self.entries if number <= high and number % modulus == 0]
+        removed = self.stream.trim_chosen(
+            spend_nothing,
+            lambda entry_id: int.from_bytes(entry_id, "big") % modulus == 0,
+            length=0,
+            high=high.to_bytes(16, "big"),
+            most=0,
+        )
+        assert removed == len(chosen)
+        for number in chosen:
+            del self.entries[number]
 
     def trimmed(self, removed: int, surplus: int, *, exact: bool) -> None:
         assert removed == surplus if exact else removed <= surplus
@@ -136,6 +159,15 @@ class StreamMachine(RuleBasedStateMachine):
         self.change(name, change)
         self.consumers[name].add(consumer)
         self.groups[name][number] = (consumer, 7, deliveries)
+
+    @precondition(lambda self: self.groups)
+    @rule(data=st.data())
+    def release(self, data: st.DataObject) -> None:
+        name = data.draw(st.sampled_from(sorted(self.groups)))
+        number = self.ids(data)
+        self.change(name, lambda group: group.release(number.to_bytes(16, "big"), 2))
+        self.groups[name].pop(number, None)
+        self.groups[name][number] = (None, 0, 2)
 
     @precondition(lambda self: any(self.groups.values()))
     @rule(data=st.data(), count=st.integers(1, 4))
@@ -201,13 +233,26 @@ class StreamMachine(RuleBasedStateMachine):
             self.equals(group, self.groups[group.name], sorted(self.consumers[group.name]))
 
     @staticmethod
-    def equals(group: Group, pending: dict[int, tuple[bytes, int, int]], consumers: list[bytes]) -> None:
+    def equals(
+        group: Group, pending: dict[int, tuple[bytes | None, int, int]], consumers: list[bytes]
+    ) -> None:
         found = {
-            int.from_bytes(entry.id, "big"): (group.consumer_of(entry.consumer).name, *entry[2:])
+            int.from_bytes(entry.id, "big"): (
+                None if entry.consumer == NOBODY else group.owner_of(entry),
+                entry.delivered_ms,
+                entry.deliveries,
+            )
             for entry in group.pending_entries()
         }
         assert list(found.items()) == sorted(pending.items())
         assert group.pending == len(pending)
+        released = [number for number, entry in pending.items() if entry[0] is None]
+        assert [int.from_bytes(entry.id, "big") for entry in group.released_entries()] == released
+        assert group.released == len(released)
+        if group.has_time_index:
+            by_time = [int.from_bytes(entry.id, "big") for entry in group.by_time()]
+            assert by_time[: len(released)] == released and sorted(by_time) == sorted(pending)
+            assert group.first_delivered_ms() == min((entry[1] for entry in pending.values()), default=None)
         assert [consumer.name for consumer in group.all_consumers()] == consumers
         for consumer in group.all_consumers():
             own = [number for number, entry in sorted(pending.items()) if entry[0] == consumer.name]
