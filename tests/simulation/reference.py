@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.registry import lookup
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import PLACE_BITS
+from respraft.engine.effects import PENDING_CHANGED, PLACE_BITS
 from respraft.keyspace.record import META
 from respraft.raft.message import Index
 from respraft.replica.state_machine import LongWrite, Verdict
@@ -57,7 +57,7 @@ class Reference:
         self._probes = probes
         self._store = _Store()
         self._machine = WatchedMachine(self._store, lookup=lookup, rng=random.Random(0))
-        self._machine.want_effects(EVERY_EFFECT)
+        self._machine.want_effects(EVERY_EFFECT | PENDING_CHANGED)
         self._machine.cut = cut
         self._entries = [_Entry(None, [], {}, [], [])]
         self._batch: Batch | None = None
