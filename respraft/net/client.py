@@ -16,7 +16,7 @@ import ssl
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 import hiredis
 import msgspec
@@ -57,6 +57,12 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     user: str = ""
     password: str = ""
     tls: bool = False
+    tls_context: ssl.SSLContext | None = None
+    """None: trust the authorities of the system, and show no certificate."""
+    password_hint: str = (
+        f"name its file with --password-file, or set the environment variable {PASSWORD_VARIABLE}"
+    )
+    """What to do if the server needs a password."""
 
     @property
     def address(self) -> str:
@@ -82,20 +88,36 @@ def parse_server(text: str, *, user: str = "", password_file: Path | None = None
     Raises:
         ConfigError: The text is not an address, or the file cannot be read.
     """
-    tls = text.startswith("rediss://")
-    if not tls and not text.startswith("redis://"):
+    if "://" in text or "@" in text:
+        named = parse_url(text)
+    else:
         host, port = parse_address(text)
-        return Server(host=host, port=port, user=user, password=_password(password_file))
-    parts = urlsplit(text)
-    host, port = parse_address(parts.netloc.rpartition("@")[2])
-    if parts.path not in ("", "/"):
-        raise ConfigError(f"{parts.path} after {parts.netloc.rpartition('@')[2]}: leave it out")
+        named = Server(host=host, port=port)
+    password = named.password or _password(password_file)
+    return msgspec.structs.replace(named, user=named.user or user, password=password)
+
+
+def parse_url(text: str) -> Server:
+    """Return the server of a URL, with no other password than its own.
+
+    Raises:
+        ConfigError: The text is no such URL. The message shows no part that may be a password.
+    """
+    scheme, _, rest = text.partition("://")
+    login, _, place = rest.rpartition("@")
+    address, slash, path = place.partition("/")
+    form = "write redis://[[user]:password@]host:port, or rediss:// for TLS"
+    if scheme not in ("redis", "rediss"):
+        raise ConfigError(f"the address has an unknown scheme; {form}")
+    try:
+        host, port = parse_address(address)
+    except ConfigError:
+        raise ConfigError(f"the address has no valid host and port; {form}") from None
+    if path:
+        raise ConfigError(f"{slash + path if path.isdigit() else 'the path'} after {address}: leave it out")
+    user, _, password = login.partition(":")
     return Server(
-        host=host,
-        port=port,
-        user=unquote(parts.username or "") or user,
-        password=unquote(parts.password or "") or _password(password_file),
-        tls=tls,
+        host=host, port=port, user=unquote(user), password=unquote(password), tls=scheme == "rediss"
     )
 
 
@@ -123,9 +145,8 @@ class Connection:
             self._socket.settimeout(silence_s)
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if server.tls:
-                self._socket = ssl.create_default_context().wrap_socket(
-                    self._socket, server_hostname=server.host
-                )
+                context = server.tls_context or ssl.create_default_context()
+                self._socket = context.wrap_socket(self._socket, server_hostname=server.host)
         except ssl.SSLCertVerificationError as error:
             raise ServerRefused(
                 f"cannot trust the certificate of {server.address}: {error.verify_message}. Name the file of "
@@ -151,17 +172,20 @@ class Connection:
         if not isinstance(reply, ServerError) or str(reply).startswith("NOPERM"):
             return
         if str(reply).startswith(("NOAUTH", "DENIED")):
-            raise ServerRefused(
-                f"{server.address} needs a password: name its file with --password-file, or set the "
-                f"environment variable {PASSWORD_VARIABLE}"
-            )
+            raise ServerRefused(f"{server.address} needs a password: {server.password_hint}")
         raise self._refused("clients", reply)
 
     def _refused(self, what: str, reply: ServerError) -> ServerRefused:
         address = self.server.address
         if "needs TLS" in str(reply):
             return ServerRefused(f"{address} needs TLS. Write rediss://{address} in place of the address")
-        return ServerRefused(f"{address} refuses {what}: {reply}")
+        text = str(reply).partition(", with args beginning")[0]  # A server without AUTH repeats the password.
+        return ServerRefused(f"{address} refuses {what}: {text}")
+
+    def allow_silence(self, silence_s: float) -> None:
+        """Change how long the server may be silent."""
+        self._silence_s = silence_s
+        self._socket.settimeout(silence_s)
 
     def __enter__(self) -> "Connection":
         return self

@@ -30,3 +30,22 @@ def test_the_password_comes_from_a_file_or_the_environment(
 def test_a_wrong_address_is_refused(text: str) -> None:
     with pytest.raises(ConfigError):
         parse_server(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "valkey://:secret@host:1",
+        ":secret@host:1",
+        "redis://:secret@host",
+        "redis://user:secret",
+        "redis://:secret/secret@host:1/2",
+        "redis://:[secret@host:x",
+        "redis://host:1?password=secret",
+        "redis://host:1/?password=secret",
+    ],
+)
+def test_an_error_about_an_address_shows_no_password(text: str) -> None:
+    with pytest.raises(ConfigError) as raised:
+        parse_server(text)
+    assert "secret" not in str(raised.value)
