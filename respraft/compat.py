@@ -114,6 +114,9 @@ class Compat(_Released):
         """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
         self.passes_empty_nodes: Final = level >= 3
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
+        self.newer_payloads: Final = level >= 3
+        """RESTORE and FUNCTION RESTORE take the payloads of servers after Redis 7.0, and DUMP keeps the TTLs
+        of hash fields."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
         self.set_conditions: Final = level >= 3

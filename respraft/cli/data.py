@@ -10,7 +10,6 @@ changed.
 import argparse
 import contextlib
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -18,19 +17,22 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 from respraft.cli.inspection import add_server
 from respraft.config.values import MIB, ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
-    from respraft.migration.import_rdb import Loaded
-    from respraft.migration.target import Target
-    from respraft.net.client import Server
     from respraft.storage.state_directory import StateDirectories
 
 
 SPEED_MIB: Final = 32
 """MiB per second at which a node sends its state, as to other nodes. The rest is for clients."""
 
-CATCH_UP_S: Final = 10.0
-"""How long an import goes on after Ctrl-C, until the copy is up to date."""
+EXPORT_VERSIONS: Final = {
+    "redis": REDIS_8_8,
+    "redis-7.4": REDIS_7_4,
+    "redis-7.0": REDIS_7_0,
+    "valkey": VALKEY_9,
+}
+"""The newest RDB version for each value of --for."""
 
 STANDARD_STREAM: Final = Path("-")
 
@@ -83,29 +85,53 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "export",
         help="write all data as an RDB file, which Redis loads",
         description="Write an RDB file with all keys, their TTLs and the function libraries. "
-        "Redis 7.0 and later versions load it. The cluster serves clients meanwhile.",
+        "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
     )
     add_server(export, ", or the file of a backup")
     export.add_argument("file", type=Path, metavar="FILE.rdb", help="a new file")
+    export.add_argument(
+        "--for",
+        dest="loader",
+        choices=EXPORT_VERSIONS,
+        default="redis",
+        metavar="SERVER",
+        help=f"the server that is to load the file: {', '.join(EXPORT_VERSIONS)}. What it cannot hold is "
+        "left out (default: %(default)s, which holds everything)",
+    )
     _add_scratch(export)
     export.set_defaults(run=_export)
+    _add_import(commands)
 
+
+def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     load = commands.add_parser(
         "import",
-        help="import an RDB file, or replicate a running Redis server",
-        description="Import an RDB file of Redis 2.8 to 7.2. Or follow a running Redis server, until you "
-        "press Ctrl-C or until the copy is up to date. Keys with the same names are replaced, and other keys "
-        "stay. So the command can be repeated.",
+        help="import an RDB file or an AOF, or replicate a running Redis server",
+        description="Import an RDB file or an AOF of Redis up to 8.8 or Valkey up to 9.1. Or follow a "
+        "running server, until you press Ctrl-C or until the copy is up to date. Keys with the same names "
+        "are replaced, and other keys stay. So the command can be repeated. If anything is left out, it is "
+        "listed, and the exit code is 3.",
     )
     load.add_argument(
         "source",
         metavar="SOURCE",
-        help="FILE.rdb, or redis://[[user]:password@]host:port of a running server; - is standard input",
+        help="a file, an AOF directory, or redis://[[user]:password@]host:port of a running server "
+        "(rediss:// for TLS); - is standard input",
     )
     add_server(load)
     load.add_argument(
         "--until-equal", action="store_true", help="exit when the copy of a running server is up to date"
     )
+    load.add_argument(
+        "--allow-incomplete", action="store_true", help="exit with code 0 even if something is left out"
+    )
+    for option, text in (
+        ("--source-password-file", "file that contains only the password of the source"),
+        ("--source-ca", "certificate authorities to trust for the source (default: those of the system)"),
+        ("--source-cert", "client certificate for the source"),
+        ("--source-key", "its private key, unless the file of the certificate has it"),
+    ):
+        load.add_argument(option, type=Path, metavar="FILE", help=text)
     _add_scratch(load)
     load.set_defaults(run=_import)
 
@@ -114,16 +140,13 @@ def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
     from respraft.backup.archive import BadBackup
     from respraft.net.client import ServerFailed, ServerRefused
-    from respraft.rdb.primitives import BadValue
     from respraft.storage.interface import StartRefused, StorageFailed
 
-    command: Callable[[argparse.Namespace], None] = arguments.run
+    command: Callable[[argparse.Namespace], int | None] = arguments.run
     try:
-        command(arguments)
+        return command(arguments) or 0
     except BadBackup as error:
         return _failed(f"{arguments.file}: {error}", EXIT_WRONG)
-    except BadValue as error:
-        return _failed(f"{arguments.source}: {error}", EXIT_WRONG)
     except (ServerRefused, StartRefused) as error:
         return _failed(str(error), EXIT_WRONG)
     except ServerFailed as error:
@@ -135,7 +158,6 @@ def run(arguments: argparse.Namespace) -> int:
         return _failed(named, EXIT_WRONG if isinstance(error, PermissionError) else EXIT_STORAGE_FAILED)
     except KeyboardInterrupt:
         return _failed("stopped. Nothing was changed", EXIT_FAILED)
-    return 0
 
 
 def _failed(text: str, code: int) -> int:
@@ -222,7 +244,6 @@ def _export(arguments: argparse.Namespace) -> None:
     from respraft.backup.restore import open_state
     from respraft.cli.progress import counted
     from respraft.migration.export import export
-    from respraft.rdb.file_writer import RdbWriter
     from respraft.storage.state_directory import StateDirectories
 
     with (
@@ -232,11 +253,13 @@ def _export(arguments: argparse.Namespace) -> None:
         directories = StateDirectories(Path(scratch))
         state = open_state(directories.path(_fetch(arguments, directories)))
         with contextlib.closing(state), counted("Writing keys", None) as advance:
-            exported = export(state, RdbWriter(file), advance)
+            exported = export(state, file, advance, EXPORT_VERSIONS[arguments.loader])
     print(f"Wrote {exported.keys} keys to {arguments.file}.")
-    if exported.hashes_with_ttls:
-        count = exported.hashes_with_ttls
-        print(f"The fields of {count} hashes no longer expire: Redis 7.0 cannot do that.")
+    print(f"{exported.server} and later versions load it.")
+    if exported.hashes_without_ttls:
+        print(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
+    if exported.reduced_streams:
+        print(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
 
 
 def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> int:
@@ -261,86 +284,10 @@ def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> in
         return snapshot.save(directories, advance)
 
 
-def _import(arguments: argparse.Namespace) -> None:
-    from respraft.cli.progress import shown
-    from respraft.migration.import_rdb import load
-    from respraft.migration.target import Target
-    from respraft.net.client import Connection, parse_server
-    from respraft.rdb.file_reader import RdbReader
+def _import(arguments: argparse.Namespace) -> int:
+    from respraft.cli.data_import import run_import
 
-    server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
-    if "://" in arguments.source:
-        _follow(arguments, parse_server(arguments.source), server)
-        return
-    path = Path(arguments.source)
-    with _existing_file(path) as file, Connection(server) as connection:
-        reader, target = RdbReader(file), Target(connection)
-        size = None if path == STANDARD_STREAM else path.stat().st_size
-        with shown(f"Importing {path}", size) as advance:
-            loaded = load(reader, target, advance)
-    _show(loaded, target)
-
-
-def _follow(arguments: argparse.Namespace, source: "Server", server: "Server") -> None:
-    """Follow a running Redis server until Ctrl-C."""
-    import signal
-    import tempfile
-    from threading import Event
-
-    from respraft.cli.progress import shown, status
-    from respraft.migration.follow import Follower
-    from respraft.migration.import_rdb import load
-    from respraft.migration.psync import Replica
-    from respraft.migration.target import Target
-    from respraft.net.client import Connection, ServerFailed
-    from respraft.rdb.file_reader import RdbReader
-
-    stop, stopped_s = Event(), 0.0
-
-    def end(_number: int, _frame: object) -> None:
-        nonlocal stopped_s
-        stopped_s = time.monotonic()
-        stop.set()
-
-    with (
-        tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch) as scratch,
-        Connection(server) as connection,
-        contextlib.closing(Replica(source, Path(scratch))) as replica,
-    ):
-        target = Target(connection)
-        with shown(f"Importing {source.address}", None) as advance:
-            loaded = load(RdbReader(replica.file), target, advance)
-        signal.signal(signal.SIGINT, end)
-        with contextlib.closing(Follower(source, replica, target)) as follower, status("Following") as show:
-            up_to_date = f"Up to date with {source.address}, and following it. Ctrl-C ends this."
-            told = False
-
-            def is_done(behind: int, behind_s: float) -> bool:
-                nonlocal told
-                if not behind_s and not told:
-                    told = True
-                    print(up_to_date, flush=True)
-                show(f"{follower.commands} commands copied; {behind_s:.1f} s and {behind} bytes behind")
-                if not behind:
-                    return stop.is_set() or arguments.until_equal
-                return stop.is_set() and time.monotonic() > stopped_s + CATCH_UP_S
-
-            behind = follower.follow(is_done)
-    _show(loaded, target)
-    print(f"Copied {follower.commands} commands after that.")
-    if behind:
-        raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
-    print("The copy is up to date.")
-
-
-def _show(loaded: "Loaded", target: "Target") -> None:
-    print(f"Imported {loaded.keys} keys.")
-    for reason, count in loaded.skipped.items():
-        print(f"Skipped {count} keys: {reason}.")
-    for name, count in target.refused.items():
-        print(f"Refused {count} times: {name}.")
-    for example in target.examples:
-        print(f"  {example}")
+    return run_import(arguments)
 
 
 @contextlib.contextmanager

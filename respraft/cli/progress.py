@@ -18,18 +18,19 @@ from rich.progress import (
 
 
 @contextmanager
-def shown(text: str, total: int | None) -> Iterator[Callable[[int], object]]:
+def shown(text: str, total: int | None, *, transient: bool = False) -> Iterator[Callable[[int], object]]:
     """Show a bar until the context ends. Without a terminal, show one line at the end.
 
     Args:
         text: What is being done.
         total: In bytes. None: unknown.
+        transient: Leave nothing behind.
 
     Yields:
         A function that gets the number of bytes since the last call.
     """
     columns = (BarColumn(), DownloadColumn(binary_units=True), TransferSpeedColumn(), TimeRemainingColumn())
-    with _shown(text, total, *columns) as advance:
+    with _shown(text, total, *columns, transient=transient) as advance:
         yield advance
 
 
@@ -48,8 +49,14 @@ def status(text: str) -> Iterator[Callable[[str], object]]:
 
 
 @contextmanager
-def _shown(text: str, total: int | None, *columns: ProgressColumn) -> Iterator[Callable[[int], object]]:
+def _shown(
+    text: str, total: int | None, *columns: ProgressColumn, transient: bool = False
+) -> Iterator[Callable[[int], object]]:
     first = (SpinnerColumn(), TextColumn("{task.description}"))
-    with Progress(*first, *columns, console=Console(stderr=True)) as progress:
+    console = Console(stderr=True)
+    if transient and not console.is_terminal:
+        yield lambda _size: None
+        return
+    with Progress(*first, *columns, console=console, transient=transient) as progress:
         task = progress.add_task(text, total=total)
         yield lambda size: progress.advance(task, size)

@@ -178,7 +178,8 @@ def restore(ctx: CallingContext, args: Args) -> Reply:
         text = "Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE."
         raise ReplyError("ERR", text)
     try:
-        codes = list(_codes(Reader(unseal(args[2]), ctx.spend, ctx.budget.spend_more_bytes)))
+        payload = unseal(args[2], any_version=ctx.compat.newer_payloads)
+        codes = list(_codes(Reader(payload, ctx.spend, ctx.budget.spend_more_bytes)))
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
     if policy == b"FLUSH":

@@ -1,11 +1,12 @@
 """Commands that inspect and move values: OBJECT, MEMORY USAGE, DUMP, RESTORE, MOVE and SWAPDB."""
 
+from collections.abc import Iterator
 from typing import Final
 
 from respraft.commands.stream_dump import create_stream, read_stream
 from respraft.engine.arguments import parse_database
 from respraft.engine.context import Context
-from respraft.engine.costs import RESTORED_ELEMENTS
+from respraft.engine.costs import RESTORED_ELEMENTS, RESTORED_TTL_ELEMENTS
 from respraft.engine.definition import (
     ASKING,
     DENY_OOM,
@@ -33,6 +34,7 @@ from respraft.keyspace.record import (
     DATABASES,
     HASH,
     LIST,
+    NEVER,
     NO_EXPIRE_TIME,
     SET,
     SORTED_SET,
@@ -44,9 +46,9 @@ from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.keyspace.sets import PACKED_INTEGERS_MAX, Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.strings import length_of
-from respraft.rdb.dump import seal, unseal
-from respraft.rdb.primitives import BadValue, as_integer
-from respraft.rdb.streams import StreamValue, encode_stream
+from respraft.rdb.dump import seal, unseal, version_of
+from respraft.rdb.primitives import BadValue, ForeignValue, as_integer
+from respraft.rdb.streams import StreamValue, encode_stream, reduce_stream
 from respraft.rdb.values import Kind as ValueKind
 from respraft.rdb.values import (
     Value,
@@ -56,7 +58,10 @@ from respraft.rdb.values import (
     encode_set,
     encode_sorted_set,
     encode_text,
+    hash_parts,
+    version_for,
 )
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, is_known
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply, SimpleString
 
@@ -71,6 +76,7 @@ _CLASSES: Final[dict[int, type[Hash] | type[Set] | type[SortedSet]]] = {
 _ENCODINGS: Final = {LIST: b"quicklist", STREAM: b"stream"}
 """The types that have only one encoding."""
 
+_WRONG_FOOTER: Final = "DUMP payload version or checksum are wrong"
 
 _HELP: Final = (
     "ENCODING <key>",
@@ -189,17 +195,21 @@ def swapdb(ctx: Context, args: Args) -> SimpleString:
     return OK
 
 
-@command("DUMP", arity=2, flags=READONLY, keys=FIRST)
+@command("DUMP", arity=2, flags=READONLY, keys=FIRST, differs=True)
 def dump(ctx: Context, args: Args) -> bytes | None:
-    """Return the value in Redis's own format, for RESTORE."""
+    """Return the value for RESTORE, in the oldest format of Redis that holds it: 7.0 for most values."""
     record = ctx.find(args[1])
-    return None if record is None else seal(encode_value(ctx, args[1], record))
+    if record is None:
+        return None
+    value = encode_value(ctx, args[1], record, REDIS_8_8 if ctx.compat.newer_payloads else REDIS_7_0)
+    return seal(value, version_for(value))
 
 
 @command("RESTORE", arity=-4, flags=WRITE | DENY_OOM, keys=FIRST, differs=True)
 @command("RESTORE-ASKING", arity=-4, flags=WRITE | DENY_OOM | ASKING, keys=FIRST, differs=True)
 def restore(ctx: Context, args: Args) -> SimpleString:
-    """Create a key from the reply of DUMP. IDLETIME and FREQ are ignored."""
+    """Create a key from the reply of DUMP, of Redis up to 8.8 or Valkey up to 9.1. IDLETIME and FREQ are
+    ignored."""
     key = args[1]
     replaces, absolute = _parse_restore_options(args[4:])
     if not replaces and ctx.exists(key):
@@ -207,19 +217,12 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     expire_at = parse_int64(args[2])
     if expire_at < 0:
         raise ReplyError("ERR", "Invalid TTL value, must be >= 0")
-    try:
-        payload = unseal(args[3])
-    except BadValue:
-        raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
     work_before = ctx.budget.work_used
-    try:
-        value = decode_value(payload, ctx.spend, ctx.budget.spend_more_bytes)
-    except BadValue:
-        raise ReplyError("ERR", "Bad data format") from None
+    value = _decode_payload(ctx, args[3])
     deleted = ctx.delete(key)
     if expire_at:
         expire_at = ctx.unix_time.to_log(expire_at) if absolute else expire_at + ctx.now_ms
-    if expire_at and expire_at <= ctx.now_ms:
+    if (expire_at and expire_at <= ctx.now_ms) or _has_lost_all_fields(ctx, value):
         if deleted:
             ctx.notify(GENERIC_EVENT, "del", key)
         return OK
@@ -234,6 +237,27 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     ctx.budget.overdraw(RESTORED_ELEMENTS * (ctx.budget.work_used - work_before))
     ctx.notify(GENERIC_EVENT, "restore", key)
     return OK
+
+
+def _decode_payload(ctx: Context, payload: bytes) -> Value | StreamValue:
+    try:
+        data = unseal(payload, any_version=ctx.compat.newer_payloads)
+    except BadValue:
+        raise ReplyError("ERR", _WRONG_FOOTER) from None
+    version = version_of(payload)
+    try:
+        return decode_value(data, ctx.spend, ctx.budget.spend_more_bytes, version)
+    except ForeignValue as error:
+        raise ReplyError("ERR", f"Bad data format: respraft cannot store this {error}") from None
+    except BadValue:
+        raise ReplyError("ERR", "Bad data format" if is_known(version) else _WRONG_FOOTER) from None
+
+
+def _has_lost_all_fields(ctx: Context, value: Value | StreamValue) -> bool:
+    """Tell whether a value is a hash whose fields have all expired."""
+    if isinstance(value, StreamValue) or not value.expire_times or not all(value.expire_times):
+        return False
+    return ctx.unix_time.to_log(max(value.expire_times)) <= ctx.now_ms
 
 
 def _parse_restore_options(args: list[bytes]) -> tuple[bool, bool]:
@@ -261,8 +285,8 @@ def _parse_restore_options(args: list[bytes]) -> tuple[bool, bool]:
     return replaces, absolute
 
 
-def encode_value(ctx: Context, key: bytes, record: Record) -> bytes:
-    """Return the value of a key in Redis's format. `record` is that of the key."""
+def encode_value(ctx: Context, key: bytes, record: Record, version: int) -> bytes:
+    """Return the value of a key, without what an RDB version cannot hold. `record` is that of the key."""
     match record.type:
         case kind if kind == STRING:
             return encode_text(ctx.get_string(key) or b"")
@@ -277,13 +301,39 @@ def encode_value(ctx: Context, key: bytes, record: Record) -> bytes:
         case kind if kind == HASH:
             fields = ctx.open(Hash, key)
             ctx.spend(len(fields))
+            if fields.first_expiry != NEVER and version >= REDIS_7_4:
+                ctx.spend(len(fields))
+                return b"".join(parts_with_ttls(ctx, fields, version))
             return encode_hash(list(fields.items()), packed=fields.encoding == b"listpack")
         case kind if kind == STREAM:
-            return encode_stream(read_stream(ctx, key))
+            return encode_stream(reduce_stream(read_stream(ctx, key), version))
     ordered = ctx.open(SortedSet, key)
     ctx.spend(len(ordered))
     entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in ordered.entries()]
     return encode_sorted_set(entries, packed=ordered.encoding == b"listpack")
+
+
+def parts_with_ttls(ctx: Context, fields: Hash, version: int) -> Iterator[bytes]:
+    """Yield the parts of a hash in which some field has a TTL."""
+    unix_ms = ctx.unix_time.from_log
+    timed = ((field, value, unix_ms(fields.expire_at(field))) for field, value in fields.items())
+    return hash_parts(timed, len(fields), unix_ms(fields.first_expiry), version)
+
+
+def _fill_with_ttls(ctx: Context, new_hash: Hash, value: Value) -> None:
+    """Give a new hash the fields that have not expired."""
+    fields: dict[bytes, bytes] = {}
+    expiries: dict[bytes, int] = {}
+    for field, content, unix_ms in zip(
+        value.elements[::2], value.elements[1::2], value.expire_times, strict=True
+    ):
+        expire_at = ctx.unix_time.to_log(unix_ms)
+        if expire_at > ctx.now_ms:
+            expiries[field] = expire_at
+        if expire_at > ctx.now_ms or not unix_ms:
+            fields[field] = content
+    ctx.spend(RESTORED_TTL_ELEMENTS * len(expiries))
+    new_hash.fill_with_ttls(fields, expiries)
 
 
 def _create(ctx: Context, key: bytes, value: Value) -> None:
@@ -305,7 +355,9 @@ def _create(ctx: Context, key: bytes, value: Value) -> None:
             ctx.save(key, new_set)
         case ValueKind.HASH:
             new_hash = ctx.open(Hash, key)
-            if ctx.compat.changes_in_bulk:
+            if value.expire_times:
+                _fill_with_ttls(ctx, new_hash, value)
+            elif ctx.compat.changes_in_bulk:
                 new_hash.fill(elements)
             else:
                 for name, content in zip(elements[::2], elements[1::2], strict=True):

@@ -1,10 +1,19 @@
 """Streams for DUMP and RESTORE: a stream with its groups as one value, and back."""
 
+from respraft.commands.stream_producers import time_of
 from respraft.engine.context import Context
-from respraft.engine.costs import STREAM_ELEMENTS
-from respraft.keyspace.stream_groups import Group
+from respraft.engine.costs import IID_ELEMENTS, STREAM_ELEMENTS, TIME_INDEX_ELEMENTS
+from respraft.keyspace.stream_groups import NOBODY, Group
 from respraft.keyspace.streams import Stream
-from respraft.rdb.streams import GroupValue, Pending, StreamNode, StreamValue
+from respraft.rdb.streams import (
+    NO_PRODUCERS,
+    GroupValue,
+    Pending,
+    ProducersValue,
+    Released,
+    StreamNode,
+    StreamValue,
+)
 
 
 def read_stream(ctx: Context, key: bytes) -> StreamValue:
@@ -25,6 +34,7 @@ def describe_stream(ctx: Context, stream: Stream, nodes: list[StreamNode]) -> St
         stream.max_deleted_id,
         stream.added,
         [_read_group(ctx, group) for group in stream.groups()],
+        _read_producers(ctx, stream),
     )
 
 
@@ -38,6 +48,8 @@ def create_stream(ctx: Context, key: bytes, value: StreamValue) -> None:
     stream.added = value.added
     for group in value.groups:
         _create_group(ctx, stream, group)
+    if value.producers != NO_PRODUCERS:
+        _create_producers(ctx, stream, value.producers)
     ctx.save(key, stream)
 
 
@@ -49,9 +61,11 @@ def _read_group(ctx: Context, group: Group) -> GroupValue:
     pending = [
         Pending(entry.id, names[entry.consumer], unix_ms(entry.delivered_ms), entry.deliveries)
         for entry in group.pending_entries()
+        if entry.consumer != NOBODY
     ]
     seen_ms = {consumer.name: unix_ms(consumer.seen_ms) for consumer in consumers}
-    return GroupValue(group.name, group.last_id, group.entries_read, pending, seen_ms)
+    released = [Released(entry.id, entry.deliveries) for entry in group.released_entries()]
+    return GroupValue(group.name, group.last_id, group.entries_read, pending, seen_ms, released)
 
 
 def _create_group(ctx: Context, stream: Stream, value: GroupValue) -> None:
@@ -62,4 +76,32 @@ def _create_group(ctx: Context, stream: Stream, value: GroupValue) -> None:
     consumers = {name: group.create_consumer(name, log_ms(seen)) for name, seen in value.consumers.items()}
     for entry in value.pending:
         group.assign(entry.id, consumers[entry.consumer], log_ms(entry.delivered_ms), entry.deliveries)
+    if value.released:
+        ctx.spend(TIME_INDEX_ELEMENTS * (len(value.pending) + len(value.released)))
+    for released in value.released:
+        group.release(released.id, released.deliveries)
     group.save()
+
+
+def _read_producers(ctx: Context, stream: Stream) -> ProducersValue:
+    producers = stream.producers()
+    if producers is None:
+        return NO_PRODUCERS
+    ctx.spend(producers.iids)
+    iids = tuple(producers.records(ctx.now_ms))
+    return ProducersValue(
+        producers.duration_s, producers.size_max, iids, producers.added, producers.duplicates
+    )
+
+
+def _create_producers(ctx: Context, stream: Stream, value: ProducersValue) -> None:
+    """An idempotent id counts from the time in the id of its entry."""
+    producers = stream.open_producers()
+    producers.duration_s, producers.size_max = value.duration_s, value.size_max
+    for producer, iid, entry_id in value.iids:
+        time_ms = time_of(ctx, entry_id)
+        if time_ms > ctx.now_ms - 1000 * value.duration_s:
+            ctx.spend(IID_ELEMENTS)
+            producers.remember(producer, iid, entry_id, time_ms, ctx.now_ms)
+    producers.added, producers.duplicates = value.added, value.duplicates
+    producers.save()

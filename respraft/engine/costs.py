@@ -81,6 +81,9 @@ each node may keep others."""
 RESTORED_ELEMENTS: Final = 3
 """The work of restoring one element, besides reading it."""
 
+RESTORED_TTL_ELEMENTS: Final = 6
+"""What the TTL of a hash field adds to reading it."""
+
 PACKED_PER_ELEMENT: Final = 5
 """Members of a small collection that are read in the time of one element. Such a collection is one value."""
 

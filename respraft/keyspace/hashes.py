@@ -193,6 +193,11 @@ class Hash:
         self._fill(dict(zip(flat[::2], flat[1::2], strict=True)), {})
         self._choose_encoding(max(map(len, flat)))
 
+    def fill_with_ttls(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
+        """Give a new hash its fields, and the expire times of some of them."""
+        self._fill(fields, expiries)
+        self._choose_encoding(max(map(len, [*fields, *fields.values()])))
+
     def remove(self, field: bytes) -> bool:
         """Remove a field; tell whether it was there."""
         if self.collection:

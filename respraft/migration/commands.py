@@ -1,47 +1,165 @@
-"""Turns the entries of an RDB file into commands. They are idempotent: each entry replaces its key."""
+"""Turns the entries of an RDB file into commands, and divides large commands.
+
+The commands of an entry are idempotent: they replace its key.
+"""
 
 import struct
+import tempfile
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from pathlib import Path
+from typing import IO, Final, TypeAlias
 
+from msgspec import msgpack
+
+from respraft.commands.streams import iid_of
 from respraft.rdb.dump import seal
-from respraft.rdb.file_reader import Entry, Parts, StreamParts, Text, Whole
-from respraft.rdb.streams import GroupValue
-from respraft.rdb.values import Kind, Value
+from respraft.rdb.file_reader import (
+    PART_ELEMENTS,
+    WHOLE_BYTES_MAX,
+    WHOLE_STREAM_ELEMENTS_MAX,
+    Entry,
+    Parts,
+    StreamParts,
+    Text,
+    Whole,
+)
+from respraft.rdb.primitives import as_integer
+from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
+from respraft.rdb.values import Kind, Value, version_for
 
 Command: TypeAlias = list[bytes | int]
 
-TEXT_BYTES_MAX: Final = 16 << 20
+TEXT_BYTES_MAX: Final = 4 << 20
 """A longer string is sent in pieces."""
 
 _ADD: Final = {Kind.LIST: b"RPUSH", Kind.SET: b"SADD", Kind.HASH: b"HSET", Kind.SORTED_SET: b"ZADD"}
 
+_REPEATS: Final = {
+    **dict.fromkeys((b"DEL", b"UNLINK"), (1, 1)),
+    **dict.fromkeys((b"RPUSH", b"LPUSH", b"RPUSHX", b"LPUSHX", b"SADD", b"SREM", b"HDEL"), (2, 1)),
+    **dict.fromkeys((b"ZREM", b"XDEL", b"PFADD"), (2, 1)),
+    **dict.fromkeys((b"HSET", b"HMSET", b"ZADD"), (2, 2)),
+    b"XACK": (3, 1),
+}
+"""Commands that do the same in parts: where their repeated arguments begin, and how many belong together."""
+
+_ZADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
+_XADD_OPTIONS: Final = {
+    **dict.fromkeys((b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"), 0),
+    **dict.fromkeys((b"MAXLEN", b"MINID", b"LIMIT", b"IDMPAUTO"), 1),
+    b"IDMP": 2,
+}
+"""Each with the number of its values."""
+
+_NO_ID: Final = bytes(16)
+
 _two_longs: Final = struct.Struct(">QQ")
 
 
-def commands_of(entry: Entry) -> Iterator[Command]:
-    """Yield the commands that create a key with its value."""
+def commands_of(entry: Entry, scratch: Path | None = None) -> Iterator[Command]:
+    """Yield the commands that create a key with its value. A large stream waits in `scratch`."""
     key, expire_at, value = entry.key, entry.expire_at, entry.value
     match value:
         case Text(text) if len(text) <= TEXT_BYTES_MAX:
             yield [b"SET", key, text, b"PXAT", expire_at] if expire_at else [b"SET", key, text]
             return
         case Text(text):
-            yield [b"SET", key, text[:TEXT_BYTES_MAX]]
-            for start in range(TEXT_BYTES_MAX, len(text), TEXT_BYTES_MAX):
-                yield [b"APPEND", key, text[start : start + TEXT_BYTES_MAX]]
+            yield from _long_text([b"SET", key, text])
         case Whole(payload):
-            yield [b"RESTORE", key, expire_at, seal(payload), b"REPLACE", b"ABSTTL"]
+            yield _restore(key, expire_at, payload)
             return
         case Parts(parts):
             yield [b"DEL", key]
             for part in parts:
                 yield [_ADD[part.kind], key, *_arguments(part)]
+                yield from _field_ttls(key, part)
         case StreamParts():
-            yield [b"DEL", key]
-            yield from _stream(key, value)
+            with tempfile.SpooledTemporaryFile(
+                TEXT_BYTES_MAX, dir=str(scratch) if scratch else None
+            ) as spool:
+                yield from _stream(key, value, spool)
     if expire_at:
         yield [b"PEXPIREAT", key, expire_at]
+
+
+def divided(args: list[bytes]) -> Iterator[Command]:
+    """Yield commands that do what one of the source has done, in a form and size that a node takes."""
+    name = args[0].upper()
+    if name == b"XADD":
+        yield from _xadd(args)
+    elif len(args) <= PART_ELEMENTS and sum(map(len, args)) <= TEXT_BYTES_MAX:
+        yield [*args]
+    elif name in (b"MSET", b"MSETNX"):  # The source passes MSETNX on only if it has set the keys.
+        for key, text in zip(args[1::2], args[2::2], strict=False):
+            yield from _long_text([b"SET", key, text])
+    elif name in (b"SET", b"SETNX", b"GETSET", b"APPEND") and len(args) > 2:
+        yield from _long_text(args)
+    elif name == b"SETRANGE" and len(args) == 4 and (offset := as_integer(args[2])) is not None:
+        for start in range(0, len(args[3]), TEXT_BYTES_MAX):
+            yield [name, args[1], offset + start, args[3][start : start + TEXT_BYTES_MAX]]
+    elif name in _REPEATS:
+        start, step = _REPEATS[name]
+        while name == b"ZADD" and start < len(args) and args[start].upper() in _ZADD_OPTIONS:
+            start += 1
+        yield from _in_parts(args, start, step)
+    else:
+        yield [*args]
+
+
+def _xadd(args: list[bytes]) -> Iterator[Command]:
+    """Redis passes IDMP on with the id that it has chosen. A client may not send both."""
+    options: dict[bytes, list[bytes]] = {}
+    at = 2
+    while at < len(args) and (word := args[at].upper()) in _XADD_OPTIONS:
+        end = at + 1 + _XADD_OPTIONS[word]
+        end += word in (b"MAXLEN", b"MINID") and args[at + 1 : at + 2] in ([b"="], [b"~"])
+        options[word], at = args[at:end], end
+    idempotent = options.pop(b"IDMP", None) or options.pop(b"IDMPAUTO", None)
+    if idempotent is None or len(args) < at + 3 or (len(args) - at) % 2 == 0 or args[at] == b"*":
+        yield [*args]
+        return
+    key, entry_id, fields = args[1], args[at], args[at + 1 :]
+    yield [b"XADD", key, *options.pop(b"NOMKSTREAM", []), entry_id, *fields]
+    yield [b"XIDMPRECORD", key, idempotent[1], *(idempotent[2:] or [iid_of(fields)]), entry_id]
+    if b"MAXLEN" in options or b"MINID" in options:  # This may remove the new entry, so it comes last.
+        yield [b"XTRIM", key, *[word for option in options.values() for word in option]]
+
+
+def _in_parts(args: list[bytes], start: int, step: int) -> Iterator[Command]:
+    begin, size = start, 0
+    for end in range(start + step, len(args), step):
+        size += sum(map(len, args[end - step : end]))
+        if end - begin >= PART_ELEMENTS or size > WHOLE_BYTES_MAX:
+            yield [*args[:start], *args[begin:end]]
+            begin, size = end, 0
+    yield [*args[:start], *args[begin:]]
+
+
+def _long_text(args: list[bytes]) -> Iterator[Command]:
+    """Yield a command with the beginning of its string, and then the rest. The TTL comes last."""
+    name, key, text, *options = args
+    if options[:1] and options[0].upper().startswith(b"IF"):  # The condition has held, and may be as long.
+        options = options[2:]
+    timed = next((at for at, option in enumerate(options[:-1]) if option.upper() == b"PXAT"), None)
+    kept = options if timed is None else options[:timed] + options[timed + 2 :]
+    yield [name, key, text[:TEXT_BYTES_MAX], *kept]
+    for start in range(TEXT_BYTES_MAX, len(text), TEXT_BYTES_MAX):
+        yield [b"APPEND", key, text[start : start + TEXT_BYTES_MAX]]
+    if timed is not None:
+        yield [b"PEXPIREAT", key, options[timed + 1]]
+
+
+def _restore(key: bytes, expire_at: int, value: bytes) -> Command:
+    return [b"RESTORE", key, expire_at, seal(value, version_for(value)), b"REPLACE", b"ABSTTL"]
+
+
+def _field_ttls(key: bytes, part: Value) -> Iterator[Command]:
+    fields: dict[int, list[bytes]] = {}
+    for at, expire_at in enumerate(part.expire_times):
+        if expire_at:
+            fields.setdefault(expire_at, []).append(part.elements[2 * at])
+    for expire_at, names in fields.items():
+        yield [b"HPEXPIREAT", key, expire_at, b"FIELDS", len(names), *names]
 
 
 def _arguments(part: Value) -> list[bytes]:
@@ -51,26 +169,48 @@ def _arguments(part: Value) -> list[bytes]:
     return [arg for score, member in pairs for arg in (b"%r" % score, member)]
 
 
-def _stream(key: bytes, value: StreamParts) -> Iterator[Command]:
+def _stream(key: bytes, value: StreamParts, spool: IO[bytes]) -> Iterator[Command]:
+    """Restore the stream without its entries, and add them then.
+
+    Only RESTORE can make an entry pending that was deleted. But the groups follow the entries in the file, so
+    the entries wait in `spool`.
+    """
+    nodes = 0
     for node in value.nodes:
-        for entry_id, fields in node.entries:
-            yield [b"XADD", key, _id(entry_id), *fields]
+        data = msgpack.encode(node.entries)
+        spool.write(len(data).to_bytes(8, "big") + data)
+        nodes += 1
     stream = value.rest()
+    claimed: set[bytes] = set()  # Pending entries that are too many for one RESTORE.
+    if sum([len(group.pending) for group in stream.groups]) > WHOLE_STREAM_ELEMENTS_MAX:
+        pending = {each.id for group in stream.groups for each in group.pending}
+        claimed = {entry_id for entry_id, _ in _spooled(spool, nodes) if entry_id in pending}
+    groups = [
+        group._replace(pending=[each for each in group.pending if each.id not in claimed])
+        for group in stream.groups
+    ]
+    empty = StreamValue([], 0, _NO_ID, _NO_ID, _NO_ID, 0, groups, stream.producers)
+    yield _restore(key, 0, encode_stream(empty))
+    for entry_id, fields in _spooled(spool, nodes):
+        yield [b"XADD", key, _id(entry_id), *fields]
     facts: Command = [b"ENTRIESADDED", stream.added, b"MAXDELETEDID", _id(stream.max_deleted_id)]
     yield [b"XSETID", key, _id(stream.last_id), *facts]
     for group in stream.groups:
-        yield from _group(key, group)
+        yield from _claims(key, group, claimed)
 
 
-def _group(key: bytes, group: GroupValue) -> Iterator[Command]:
-    read: Command = [] if group.entries_read is None else [b"ENTRIESREAD", group.entries_read]
-    yield [b"XGROUP", b"CREATE", key, group.name, _id(group.last_id), *read]
-    for consumer in group.consumers:
-        yield [b"XGROUP", b"CREATECONSUMER", key, group.name, consumer]
+def _spooled(spool: IO[bytes], nodes: int) -> Iterator[tuple[bytes, list[bytes]]]:
+    spool.seek(0)
+    for _ in range(nodes):
+        yield from msgpack.decode(spool.read(int.from_bytes(spool.read(8), "big")))
+
+
+def _claims(key: bytes, group: GroupValue, claimed: set[bytes]) -> Iterator[Command]:
     for pending in group.pending:
-        times: Command = [b"TIME", pending.delivered_ms, b"RETRYCOUNT", pending.deliveries]
-        claim: Command = [b"XCLAIM", key, group.name, pending.consumer, 0, _id(pending.id)]
-        yield [*claim, *times, b"FORCE", b"JUSTID"]
+        if pending.id in claimed:
+            times: Command = [b"TIME", pending.delivered_ms, b"RETRYCOUNT", pending.deliveries]
+            claim: Command = [b"XCLAIM", key, group.name, pending.consumer, 0, _id(pending.id)]
+            yield [*claim, *times, b"FORCE", b"JUSTID"]
 
 
 def _id(entry_id: bytes) -> bytes:

@@ -12,42 +12,34 @@ cluster is now.
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import hiredis
 
-from respraft.keyspace.record import DATABASES
+from respraft.migration.importer import Importer
 from respraft.migration.psync import Replica
-from respraft.migration.target import Target
-from respraft.net.client import Connection, Server, packed
+from respraft.net.client import Connection, Server, ServerFailed, packed
 
 READ_BYTES: Final = 256 << 10
 LOOK_S: Final = 0.2
 """How often the state is shown, and how long to wait for the next command."""
 
-_LEFT_OUT: Final = frozenset({b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH", b"SPUBLISH"})
-"""Nobody reads the copy between the commands of a transaction. And one refused command would refuse the
-others, too."""
-
 
 class Follower:
     """Executes the commands of a Redis server on a cluster."""
 
-    def __init__(self, source: Server, replica: Replica, target: Target) -> None:
+    def __init__(self, source: Server, replica: Replica, importer: Importer) -> None:
         """Begin after the RDB file, which was imported.
 
         Args:
             source: The Redis server.
             replica: Receives its commands.
-            target: The cluster.
+            importer: Has imported the file.
         """
-        self.commands = 0
-        """How many commands were executed."""
         self._source = Connection(source)
         self._replica = replica
-        self._target = target
+        self._importer = importer
         self._applied = replica.offset
-        self._skips = False  # The present database does not exist in respraft.
         self._requests = hiredis.Reader()
         # When Redis had sent how many bytes. The first look is to be caught up with as well.
         self._looks = deque([(time.monotonic(), self._source_offset())])
@@ -74,27 +66,16 @@ class Follower:
             data = self._replica.stream.read(READ_BYTES, LOOK_S)
             self._requests.feed(data)
             while (request := self._requests.gets()) is not False:
-                self._execute(request)
+                self._applied += len(packed(request))
+                self._importer.execute(request)
             if not data or time.monotonic() - looked_s >= LOOK_S:
-                self._target.finish()
+                self._importer.target.finish()
                 behind_s = self._behind_s()
                 self._looks.append((time.monotonic(), self._source_offset()))
                 looked_s, offset = self._looks[-1]
                 behind = max(0, offset - self._applied)
                 if is_done(behind, behind_s):
                     return behind
-
-    def _execute(self, args: list[Any]) -> None:
-        self._applied += len(packed(args))
-        name = args[0].upper()
-        if name == b"SELECT":
-            database = int(args[1])
-            self._skips = database >= DATABASES
-            if not self._skips:
-                self._target.select(database)
-        elif name not in _LEFT_OUT and not self._skips:
-            self._target.send(args)
-            self.commands += 1
 
     def _behind_s(self) -> float:
         """Return the replication lag in seconds; 0 if the cluster has what Redis had at the last poll."""
@@ -109,4 +90,4 @@ class Follower:
             name, _, value = line.partition(b":")
             if name == b"master_repl_offset":
                 return int(value)
-        return self._applied
+        raise ServerFailed(f"{self._source.server.address} does not tell its replication offset")

@@ -1,32 +1,68 @@
-"""Pipelines commands to a node of respraft, and counts what it refuses.
+"""Sends commands to a node of respraft in batches, and notes what it refuses.
 
-While the node executes some commands, the next ones are sent, and the replies are read later. So round trips
-cost no time.
+The next batch is prepared while the node executes one. A node may answer BUSY to some commands of a pipeline
+and execute later ones, so a repeated command would change its place. There are two kinds of batches:
+
+- *Independent* commands, each of which replaces another key, are a pipeline. Any of them can be repeated.
+- *Ordered* commands are a transaction. The node executes all of them or none.
 """
 
-from collections import Counter, deque
-from typing import Final
+import time
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
 
 from respraft.migration.commands import Command
+from respraft.migration.omissions import Omissions
 from respraft.net.client import Connection, ServerError, ServerFailed, packed
 
 BATCH_BYTES: Final = 256 << 10
 BATCH_COMMANDS: Final = 1000
-"""Commands that are sent together. The node executes up to 1024 commands of a connection together."""
-
-BATCHES_MAX: Final = 3
-"""Batches that are sent and have no replies yet."""
+"""The node executes up to 1024 commands of a connection together."""
+TRANSACTION_ARGUMENTS: Final = 1500
+"""With these, a transaction of the slowest commands is still no long command."""
 
 ARGUMENT_BYTES_MAX: Final = 64 << 20
-"""The node closes the connection if a key or a value is longer (`client.bulk_bytes_max`)."""
+"""The default of `client.bulk_bytes_max`. The node closes the connection if a key or a value is longer."""
 
-SHOWN_MAX: Final = 10
-"""Refused commands that are named. All are counted."""
+SILENCE_S: Final = 3600.0
+"""How long a reply may take. A command of the source may be a long command here."""
 
-_ENDS: Final = frozenset(
-    {"BUSY", "CLUSTERDOWN", "LOADING", "NOAUTH", "NOCLUSTER", "NOPERM", "OOM", "TIMEOUT", "READONLY"}
-)
+RETRY_S: Final = 0.2
+BUSY_S: Final = 3600.0
+ABSENT_S: Final = 30.0
+"""How long a command is repeated while the node is busy, and while it has no leader or is starting."""
+
+_PATIENCE_S: Final = {"BUSY": BUSY_S, "CLUSTERDOWN": ABSENT_S, "LOADING": ABSENT_S}
+"""Errors that say that the command was not executed, and that pass."""
+
+_ENDS: Final = frozenset({"NOAUTH", "NOCLUSTER", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
 """Errors that say something about the node and not about the command. The next command would fail, too."""
+
+_MULTI: Final = packed([b"MULTI"])
+_EXEC: Final = packed([b"EXEC"])
+
+
+class _Step(NamedTuple):
+    """A command that waits for its reply."""
+
+    database: int
+    command: Command
+    data: bytes
+    counts_as: str
+
+
+class _Batch:
+    def __init__(self, *, ordered: bool, steps: Sequence[_Step] = ()) -> None:
+        self.ordered = ordered
+        self.steps = list(steps)
+        self.size = self.arguments = 0
+        self.sent: list[_Step | None] = []
+        """The steps as they were sent. None is a SELECT."""
+
+    @property
+    def is_transaction(self) -> bool:
+        return self.ordered and len(self.steps) > 1
 
 
 class Target:
@@ -34,65 +70,167 @@ class Target:
 
     def __init__(self, connection: Connection) -> None:
         """Take an open connection."""
-        self.refused: Counter[str] = Counter()
-        """How many commands were refused, by their names."""
-        self.examples: list[str] = []
-        """Some of the refused commands, with the reason."""
-        self.database = 0
+        self.omissions = Omissions()
+        self.done: Counter[str] = Counter()
+        """How many commands the node has executed, by their `counts_as`."""
+        self.is_touched = False
+        """Whether any write was sent."""
         self._connection = connection
-        self._batch: list[bytes] = []
-        self._size = 0
-        self._names: list[tuple[bytes, bytes]] = []  # Command and key of the batch.
-        self._sent: deque[list[tuple[bytes, bytes]]] = deque()
+        self._open = {ordered: _Batch(ordered=ordered) for ordered in (False, True)}
+        self._in_flight: _Batch | None = None
+        self._selects = False  # The connection may have left database 0.
+        limit = connection.ask(
+            [b"CONFIG", b"GET", b"proto-max-bulk-len"]
+        )  # The user may lack the permission.
+        self._argument_bytes_max = int(limit[1]) if isinstance(limit, list) and limit else ARGUMENT_BYTES_MAX
 
-    def select(self, database: int) -> None:
-        """Use another database from now on."""
-        if database != self.database:
-            self.database = database
-            self.send([b"SELECT", database])
-
-    def send(self, command: Command) -> None:
-        """Send a command, with the next batch at the latest."""
-        names = _bytes(command[0]), _bytes(command[1]) if len(command) > 1 else b""
-        if any(isinstance(arg, bytes) and len(arg) > ARGUMENT_BYTES_MAX for arg in command):
-            self._note(*names, f"it has a value of more than {ARGUMENT_BYTES_MAX >> 20} MiB")
+    def send(self, database: int, command: Command, *, ordered: bool, counts_as: str = "") -> None:
+        """Send a command, with `finish` at the latest. Only ordered commands keep their order."""
+        step = _Step(database, command, packed(command), counts_as)
+        most = self._argument_bytes_max
+        if len(step.data) > most and any(isinstance(arg, bytes) and len(arg) > most for arg in command):
+            self._refused(step, f"it has an element of more than {most} bytes. Raise client.bulk_bytes_max")
             return
-        data = packed(command)
-        self._batch.append(data)
-        self._size += len(data)
-        self._names.append(names)
-        if self._size >= BATCH_BYTES or len(self._batch) >= BATCH_COMMANDS:
-            self._flush()
+        # A payload may have an element in every two bytes.
+        arguments = len(step.data) // 2 if command[0] == b"RESTORE" else len(command)
+        if len(step.data) > BATCH_BYTES or (ordered and arguments > TRANSACTION_ARGUMENTS):
+            self._flush(ordered=ordered)  # It goes alone.
+        batch = self._open[ordered]
+        batch.steps.append(step)
+        batch.size += len(step.data)
+        batch.arguments += arguments
+        is_full = batch.arguments >= TRANSACTION_ARGUMENTS if ordered else len(batch.steps) >= BATCH_COMMANDS
+        if is_full or batch.size >= BATCH_BYTES:
+            self._flush(ordered=ordered)
 
     def finish(self) -> None:
         """Send everything, and wait for all replies."""
-        self._flush()
-        while self._sent:
-            self._read()
+        self._flush(ordered=False)
+        self._flush(ordered=True)
+        self._settle()
 
-    def _flush(self) -> None:
-        if not self._batch:
-            return
-        while len(self._sent) >= BATCHES_MAX:
-            self._read()
-        self._connection.send(self._batch)
-        self._sent.append(self._names)
-        self._batch, self._names, self._size = [], [], 0
+    def read(self, database: int, commands: Sequence[Command]) -> list[Any]:
+        """Return the replies to some reads, after all that was sent."""
+        self.finish()
+        batch = _Batch(ordered=False, steps=[_Step(database, each, packed(each), "") for each in commands])
+        began_s = time.monotonic()
+        while True:
+            self._transmit(batch)
+            replies = self._receive(batch)
+            errors = [
+                pair for pair in zip(batch.steps, replies, strict=True) if isinstance(pair[1], ServerError)
+            ]
+            if not errors:
+                return replies
+            if not self._is_passing(*errors[0], began_s):
+                raise self._failure(*errors[0])
+            time.sleep(RETRY_S)
 
-    def _read(self) -> None:
-        for name, key in self._sent.popleft():
+    def _flush(self, *, ordered: bool) -> None:
+        batch = self._open[ordered]
+        if batch.steps:
+            self._settle()
+            self._open[ordered], self._in_flight, self.is_touched = _Batch(ordered=ordered), batch, True
+            self._transmit(batch)
+
+    def _settle(self) -> None:
+        """Wait until each command that was sent is executed or refused."""
+        batch, self._in_flight = self._in_flight, None
+        if batch is not None:
+            self._complete(batch)
+
+    def _complete(self, batch: _Batch) -> None:
+        began_s = time.monotonic()
+        while True:
+            replies = self._receive(batch)
+            if batch.is_transaction:
+                again = self._after_transaction(batch, replies, began_s)
+            else:
+                again = self._take(batch.steps, replies, began_s)
+            if not again:
+                return
+            if len(again) == len(batch.steps):
+                time.sleep(RETRY_S)
+            batch = _Batch(ordered=batch.ordered, steps=again)
+            self._transmit(batch)
+
+    def _after_transaction(self, batch: _Batch, queued: list[Any], began_s: float) -> list[_Step]:
+        """Read the reply to EXEC. Return the steps to repeat."""
+        reply = self._connection.reply()
+        if isinstance(reply, list):
+            for step, own in zip(batch.sent, reply, strict=True):
+                if step is not None and self._take([step], [own], began_s):
+                    raise self._failure(step, own)  # Later commands were executed.
+            return []
+        if any(isinstance(own, ServerError) for own in queued):
+            return [
+                step
+                for step, own in zip(batch.steps, queued, strict=True)
+                if not isinstance(own, ServerError) or self._take([step], [own], began_s)
+            ]
+        if self._is_passing(batch.steps[0], reply, began_s):
+            return batch.steps
+        for step in batch.steps:  # They are too much together, and were undone.
+            alone = _Batch(ordered=True, steps=[step])
+            self._transmit(alone)
+            self._complete(alone)
+        return []
+
+    def _take(self, steps: list[_Step], replies: list[Any], began_s: float) -> list[_Step]:
+        """Count or note each reply. Return the steps to repeat."""
+        again = []
+        for step, reply in zip(steps, replies, strict=True):
+            if not isinstance(reply, ServerError):
+                self.done[step.counts_as] += 1
+            elif self._is_passing(step, reply, began_s):
+                again.append(step)
+            else:
+                self._refused(step, str(reply))
+        return again
+
+    def _transmit(self, batch: _Batch) -> None:
+        parts: list[bytes] = []
+        batch.sent = []
+        database = None if self._selects else 0
+        for step in batch.steps:
+            if step.database != database:
+                database, self._selects = step.database, True
+                parts.append(packed([b"SELECT", database]))
+                batch.sent.append(None)
+            parts.append(step.data)
+            batch.sent.append(step)
+        self._connection.send([_MULTI, *parts, _EXEC] if batch.is_transaction else parts)
+
+    def _receive(self, batch: _Batch) -> list[Any]:
+        """Return the reply to each step. In a transaction, that says whether it was queued."""
+        replies = []
+        for step in [None, *batch.sent] if batch.is_transaction else batch.sent:
             reply = self._connection.reply()
-            if isinstance(reply, ServerError):
-                self._note(name, key, str(reply))
+            if step is not None:
+                replies.append(reply)
+            elif isinstance(reply, ServerError):
+                raise ServerFailed(f"{self._connection.server.address} refuses MULTI or SELECT: {reply}")
+        return replies
 
-    def _note(self, command: bytes, key: bytes, error: str) -> None:
-        name = command.decode("utf-8", "replace").upper()
-        if error.partition(" ")[0] in _ENDS:
-            raise ServerFailed(f"{self._connection.server.address} refuses {name}: {error}")
-        self.refused[name] += 1
-        if len(self.examples) < SHOWN_MAX:
-            self.examples.append(f"{name} {key[:50]!r}: {error}")
+    def _is_passing(self, step: _Step, error: ServerError, began_s: float) -> bool:
+        """Tell whether to repeat a command. False: the error is about the command."""
+        code = str(error).partition(" ")[0]
+        if code in _ENDS or (code in _PATIENCE_S and time.monotonic() - began_s > _PATIENCE_S[code]):
+            raise self._failure(step, error)
+        return code in _PATIENCE_S
+
+    def _failure(self, step: _Step, error: ServerError) -> ServerFailed:
+        return ServerFailed(f"{self._connection.server.address} refuses {_name(step.command)}: {error}")
+
+    def _refused(self, step: _Step, reason: str) -> None:
+        command = step.command
+        name = _name(command)
+        key = command[2 if name in ("XGROUP", "BITOP", "MSETEX") else 1 :][:1]
+        shown = key[0] if key and isinstance(key[0], bytes) else b""
+        self.omissions.add(f"{name}, which the cluster has refused", step.database, shown, reason)
 
 
-def _bytes(arg: bytes | int) -> bytes:
-    return arg if isinstance(arg, bytes) else b"%d" % arg
+def _name(command: Command) -> str:
+    name = command[0]
+    assert isinstance(name, bytes), "a command begins with its name"
+    return repr(name[:50].upper())[2:-1]

@@ -6,7 +6,10 @@ from enum import IntEnum
 class Code(IntEnum):
     """An opcode: what follows in the file."""
 
+    KEY_METADATA = 243
+    """In Redis: what modules have attached to the next key. In Valkey: slots that are being imported."""
     SLOTS = 244
+    """The number of keys in a slot of Redis Cluster."""
     LIBRARY = 245
     """A library of functions."""
     OLD_LIBRARY = 246

@@ -1,47 +1,50 @@
-"""Reads an RDB file of Redis 2.8 to 7.2, from its beginning to its end: `file_writer.py` shows the format.
+"""Reads an RDB file of Redis or Valkey, from its beginning to its end: `file_writer.py` shows the format.
 
 A value is returned whole, as RESTORE takes it. A large collection is returned in parts, so that the memory
 does not grow with it.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from itertools import chain, islice, repeat
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from functools import cache
+from itertools import chain, repeat
+from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import Code
-from respraft.rdb.listpack import decode_listpack, pairs_of
-from respraft.rdb.primitives import BadValue, Reader, encode_length, encode_string
-from respraft.rdb.streams import (
-    FORM,
-    FORM_7_2,
-    FORM_BEFORE_7,
-    StreamNode,
-    StreamValue,
-    decode_nodes,
-    decode_rest,
-    encode_stream,
+from respraft.rdb.foreign import skip_array, skip_key_metadata, skip_module_data, skip_module_value
+from respraft.rdb.listpack import pairs_of
+from respraft.rdb.primitives import VALUE_BYTES_MAX, BadFile, BadValue, Reader, as_integer, encode_length
+from respraft.rdb.streams import FORMS, StreamNode, StreamValue, decode_nodes, decode_rest, encode_stream
+from respraft.rdb.values import (
+    TTL_FORMS,
+    Form,
+    Kind,
+    Value,
+    decode_fields,
+    decode_node,
+    decode_score,
+    decode_value,
+    encode_set,
+    form_of,
 )
-from respraft.rdb.values import Form, Kind, Value, decode_node, decode_score, decode_value, encode_set
+from respraft.rdb.versions import REDIS_8_8, VALKEY_9, is_known, is_valkey
 
-VERSION_MAX: Final = 11
-"""What Redis 7.2 writes."""
+MAGIC: Final = (b"REDIS", b"VALKEY")
+"""A file begins with one of these."""
 
 READ_BYTES: Final = 1 << 20
 
 WHOLE_UNITS_MAX: Final = 1000
 WHOLE_BYTES_MAX: Final = 256 << 10
-WHOLE_NODES_MAX: Final = 100
-"""A larger collection comes in parts. RESTORE has limits, and other clients would wait for it. The last limit
-is for nodes of streams, which have up to 100 entries each."""
+WHOLE_PACKED_BYTES_MAX: Final = 32 << 10
+WHOLE_STREAM_ELEMENTS_MAX: Final = 5000
+"""A larger collection comes in parts. RESTORE has limits, and other clients would wait for it. A packed
+element may have only two bytes. The elements of a stream are its fields and values, or its pending
+entries."""
 
 PART_ELEMENTS: Final = 1000
 """Elements of a part."""
-
-SET_LISTPACK: Final = 20
-"""A small set in Redis 7.2. RESTORE does not take this form."""
-
-_MODULE_2: Final = 7
 
 _UNITS: Final = {
     Form.LIST: Kind.LIST,
@@ -58,6 +61,7 @@ _UNITS: Final = {
     Form.HASH_LISTPACK: Kind.HASH,
     Form.SORTED_SET_LISTPACK: Kind.SORTED_SET,
     Form.LIST_QUICKLIST: Kind.LIST,
+    Form.SET_LISTPACK: Kind.SET,
 }
 """What the forms of collections are."""
 
@@ -70,9 +74,17 @@ _PACKED: Final = frozenset(
         Form.HASH_ZIPLIST,
         Form.HASH_LISTPACK,
         Form.SORTED_SET_LISTPACK,
+        Form.SET_LISTPACK,
     }
 )
 """Forms that are one string."""
+
+_NODES: Final = frozenset({Form.LIST_QUICKLIST, Form.LIST_QUICKLIST_ZIPLISTS})
+
+_Part = TypeVar("_Part")
+
+_Element: TypeAlias = tuple[Sequence[bytes], float, int]
+"""An element, a member, or a field and its value; the score; the expire time."""
 
 
 class Library(NamedTuple):
@@ -100,22 +112,25 @@ class Whole(NamedTuple):
 
 
 class Parts(NamedTuple):
-    """A large collection. The parts must be read before the next entry."""
+    """A large collection, or a hash with TTLs. The parts can be read until the next item is."""
 
     parts: Iterator[Value]
 
 
 class StreamParts(NamedTuple):
-    """A large stream: its nodes, and then everything else. They must be read before the next entry."""
+    """A large stream: its nodes, and then everything else. They can be read until the next item is."""
 
     nodes: Iterator[StreamNode]
     rest: Callable[[], StreamValue]
 
 
 class Unknown(NamedTuple):
-    """A value that respraft does not support."""
+    """A value or other data that respraft cannot store."""
 
-    reason: str
+    name: str
+
+
+AnyValue: TypeAlias = Text | Whole | Parts | StreamParts | Unknown
 
 
 class Entry(NamedTuple):
@@ -125,10 +140,11 @@ class Entry(NamedTuple):
     key: bytes
     expire_at: int
     """Unix ms; 0: none."""
-    value: Text | Whole | Parts | StreamParts | Unknown
+    value: AnyValue
+    metadata: Unknown | None = None
 
 
-Item: TypeAlias = Library | Script | Entry
+Item: TypeAlias = Library | Script | Entry | Unknown
 
 
 class Source(Protocol):
@@ -142,10 +158,12 @@ class Source(Protocol):
 class FileReader(Reader):
     """Reads from a file what `Reader` reads from bytes."""
 
-    __slots__ = ("_begin", "_checked", "_crc", "_file", "_kept")
+    __slots__ = ("_begin", "_checked", "_crc", "_file", "_kept", "_size")
 
-    def __init__(self, file: Source) -> None:
+    def __init__(self, file: Source, size: int | None = None) -> None:
+        """Begin to read. With the size of the file, a damaged length is found before its bytes are read."""
         super().__init__(b"", lambda _elements: None)
+        self._size = 1 << 63 if size is None else size
         self._file = file
         self._begin = 0  # Position in the file where `_data` begins.
         self._kept: int | None = None  # What `since` needs begins here.
@@ -159,8 +177,8 @@ class FileReader(Reader):
 
     @property
     def left(self) -> int:
-        """Return more than any value has: only the end of the file shows where it is."""
-        return 1 << 63
+        """Return how many bytes are left, or more than any value has if the size is not known."""
+        return self._size - self.position
 
     def take(self, count: int) -> bytes:
         """Return the next bytes."""
@@ -188,12 +206,16 @@ class FileReader(Reader):
 
     def _fill(self, count: int) -> int:
         """Read until `count` more bytes are there. Return where they begin."""
+        if count > self.left:
+            raise BadValue("it ends too early")
+        if count > VALUE_BYTES_MAX:
+            raise BadValue("a string is too long")
         self.checksum()
         kept = self._at if self._kept is None else self._kept
         parts = [self._data[kept:]]
         missing = count - (len(self._data) - self._at)
         while missing > 0:
-            part = self._file.read(max(missing, READ_BYTES))
+            part = self._file.read(READ_BYTES)
             if not part:
                 raise BadValue("it ends too early")
             parts.append(part)
@@ -206,40 +228,25 @@ class FileReader(Reader):
             self._kept = 0
         return self._at
 
-    def skip_string(self) -> int:
-        """Take a string without decoding it. Return its length."""
-        first = self.byte()
-        if first in (0xC0, 0xC1, 0xC2):
-            return len(self.take(1 << (first - 0xC0)))
-        if first == 0xC3:
-            compressed, length = self.length(), self.length()
-            self.take(compressed)
-            return length
-        return len(self.take(self._length(first)))
-
 
 class RdbReader:
     """One RDB file."""
 
-    def __init__(self, file: Source) -> None:
-        """Read the beginning.
-
-        Raises:
-            BadValue: This is not an RDB file, or a newer Redis has written it.
-        """
-        self._reader = reader = FileReader(file)
+    def __init__(self, file: Source, size: int | None = None) -> None:
+        """Read the beginning of a file, whose size may be known. Raises BadValue if it is not an RDB file."""
+        self.stream_database = 0
+        """The database of the replication stream that follows the file. It is known at the end."""
+        self._reader = reader = FileReader(file, size)
         try:
-            name, version = reader.take(5), reader.take(4)
+            head = reader.take(9)
         except BadValue:
-            name = version = b""
-        if name != b"REDIS" or not version.isdigit():
-            raise BadValue("it is not an RDB file: these begin with REDIS and a version")
-        self._version = int(version)
-        if self._version > VERSION_MAX:
-            raise BadValue(
-                f"a newer Redis has written it: it has version {self._version}, and this respraft reads "
-                f"versions up to {VERSION_MAX} (Redis 7.2)"
-            )
+            head = b""
+        name = head.rstrip(b"0123456789")
+        if name not in MAGIC:
+            raise BadValue("it is not an RDB file: these begin with REDIS or VALKEY and a version")
+        self._version = int(head[len(name) :])
+        if name == b"VALKEY":
+            self._version = max(self._version, VALKEY_9)
 
     @property
     def position(self) -> int:
@@ -247,38 +254,67 @@ class RdbReader:
         return self._reader.position
 
     def items(self) -> Iterator[Item]:
-        """Yield everything in the file. Raises BadValue if it is damaged."""
+        """Yield everything in the file. Raises BadValue with the offset if it is damaged, as parts do."""
+        try:
+            yield from self._items()
+        except BadValue as error:
+            raise self._located(error) from None
+
+    def _items(self) -> Iterator[Item]:
         reader = self._reader
         database = expire_at = 0
+        metadata = None
         while (code := reader.byte()) != Code.END:
             match code:
+                case _ if code < Code.KEY_METADATA:
+                    key = reader.string()
+                    value = self._value(code)
+                    yield Entry(database, key, expire_at, value, metadata)
+                    read_to_end(value)
+                    expire_at, metadata = 0, None
                 case Code.DATABASE:
                     database = reader.length()
-                case Code.SIZES:
-                    reader.length(), reader.length()
                 case Code.EXPIRETIME_MS:
-                    expire_at = int.from_bytes(reader.take(8), "little")
+                    expire_at = max(1, int.from_bytes(reader.take(8), "little", signed=True))
                 case Code.EXPIRETIME_S:
-                    expire_at = 1000 * int.from_bytes(reader.take(4), "little")
-                case Code.FREQUENCY:
-                    reader.byte()
-                case Code.IDLE:
-                    reader.length()
-                case Code.SLOTS:
-                    reader.length(), reader.length(), reader.length()
-                case Code.FIELD:
-                    name, value = reader.string(), reader.string()
-                    if name == b"lua":
-                        yield Script(value)
-                case Code.LIBRARY:
-                    yield Library(reader.string())
-                case Code.MODULE:
-                    self._skip_module()
+                    expire_at = max(1, 1000 * int.from_bytes(reader.take(4), "little"))
+                case Code.KEY_METADATA if not is_valkey(self._version):
+                    metadata = Unknown(skip_key_metadata(reader))
                 case _:
-                    key = reader.string()
-                    yield Entry(database, key, expire_at, self._value(code))
-                    expire_at = 0
+                    if (item := self._other(code)) is not None:
+                        yield item
         self._check()
+
+    def _other(self, code: int) -> Item | None:
+        """Read what is no part of an entry, or has no use here."""
+        reader = self._reader
+        match code:
+            case Code.SIZES:
+                reader.length(), reader.length()
+            case Code.FREQUENCY:
+                reader.byte()
+            case Code.IDLE:
+                reader.length()
+            case Code.SLOTS:
+                reader.length(), reader.length(), reader.length()
+            case Code.FIELD:
+                name, value = reader.string(), reader.string()
+                if name == b"repl-stream-db":
+                    self.stream_database = max(0, as_integer(value) or 0)
+                return Script(value) if name == b"lua" else None
+            case Code.LIBRARY:
+                return Library(reader.string())
+            case Code.MODULE:
+                module = skip_module_data(reader)
+                return None if module is None else Unknown(module)
+            case Code.KEY_METADATA:  # In Valkey: the name of a job, and ranges of slots.
+                reader.skip_string()
+                for _ in range(2 * reader.count(2)):
+                    reader.length()
+                return Unknown("the rest of the slots that the source is still importing")
+            case _:
+                raise BadValue(f"it has the unknown opcode {code}")
+        return None
 
     def _check(self) -> None:
         found = self._reader.checksum()
@@ -287,121 +323,159 @@ class RdbReader:
             if expected not in (0, found):  # 0: Redis was told to write none.
                 raise BadValue("its checksum is wrong, so it is damaged")
 
-    def _value(self, form: int) -> Text | Whole | Parts | StreamParts | Unknown:
-        reader = self._reader
-        if form == Form.STRING:
-            return Text(reader.string())
-        if form in (FORM, FORM_BEFORE_7, FORM_7_2):
-            return self._stream(form)
-        if form == _MODULE_2:
-            self._skip_module()
-            return Unknown("value of a module")
-        if form == SET_LISTPACK:
-            members = decode_listpack(reader.string(), reader.spend)
-            return Whole(encode_set(members, integers=False))
-        if form not in _UNITS:
-            raise BadValue(f"it has a value of the unknown form {form}")
-        return self._collection(Form(form))
+    def _value(self, byte: int) -> AnyValue:
+        value = read_value(self._reader, byte, self._version)
+        if isinstance(value, Parts):
+            return Parts(self._locating(value.parts))
+        if not isinstance(value, StreamParts):
+            return value
 
-    def _collection(self, form: Form) -> Whole | Parts:
-        """Return a collection. A *unit* is what its form repeats: an element, a pair or a packed node."""
-        reader = self._reader
-        packed = form in _PACKED
-        units, size = 1 if packed else reader.length(), 0
-        reader.keep()
-        for done in range(units):
-            if done >= WHOLE_UNITS_MAX or size > WHOLE_BYTES_MAX:
-                before = Reader(reader.since(), reader.spend)
-                return Parts(
-                    _grouped(
-                        form, chain(_elements(form, before, done), _elements(form, reader, units - done))
-                    )
-                )
-            size += self._skip_unit(form)
-        value = reader.since()
-        if size > WHOLE_BYTES_MAX:
-            return Parts(_grouped(form, _elements(form, Reader(value, reader.spend), units)))
-        return Whole(bytes((form,)) + (b"" if packed else encode_length(units)) + value)
+        def rest() -> StreamValue:
+            try:
+                return value.rest()
+            except BadValue as error:
+                raise self._located(error) from None
 
-    def _skip_unit(self, form: Form) -> int:
-        """Skip a unit, and return its size."""
-        reader = self._reader
-        if form == Form.LIST_QUICKLIST:
-            reader.length()
-        size = reader.skip_string()
-        if form == Form.HASH:
-            size += reader.skip_string()
-        elif form in (Form.SORTED_SET, Form.SORTED_SET_TEXT):
-            decode_score(reader, form)
-        return size
+        return StreamParts(self._locating(value.nodes), rest)
 
-    def _stream(self, form: int) -> Whole | StreamParts:
-        nodes = decode_nodes(self._reader)
-        first = list(islice(nodes, WHOLE_NODES_MAX))
-        count = sum(len(node.entries) for node in first)
-        if len(first) < WHOLE_NODES_MAX:
-            stream = decode_rest(self._reader, form, count)
-            first_id = first[0].entries[0][0] if first else stream.first_id
-            return Whole(encode_stream(stream._replace(nodes=first, first_id=first_id)))
+    def _locating(self, parts: Iterator[_Part]) -> Iterator[_Part]:
+        try:
+            yield from parts
+        except BadValue as error:
+            raise self._located(error) from None
 
-        def all_nodes() -> Iterator[StreamNode]:
-            nonlocal count
-            yield from first
-            for node in nodes:
-                count += len(node.entries)
-                yield node
+    def _located(self, error: BadValue) -> BadValue:
+        if isinstance(error, BadFile):
+            return error
+        newer = f". Its version {self._version} is newer than those of Redis 8.8 and Valkey 9.1"
+        return BadFile(self.position, f"{error}{'' if is_known(self._version) else newer}")
 
-        return StreamParts(all_nodes(), lambda: decode_rest(self._reader, form, count))
 
-    def _skip_module(self) -> None:
-        """Skip the id of a module and its data. Each part begins with its type."""
-        reader = self._reader
+def read_value(reader: FileReader, byte: int, version: int) -> AnyValue:
+    """Return the value that follows its first byte. Raises BadValue."""
+    form = form_of(byte, version)
+    if form == Form.STRING:
+        return Text(reader.string())
+    if form in _UNITS:
+        return _collection(reader, Form(form))
+    if form in FORMS:
+        return _stream(reader, form)
+    if form in TTL_FORMS:
+        fields = (((field, value), 0, expire_at) for field, value, expire_at in decode_fields(reader, form))
+        return Parts(_grouped(Kind.HASH, fields))
+    if form == Form.MODULE:
+        return Unknown(skip_module_value(reader))
+    if form == Form.ARRAY:
+        return Unknown(skip_array(reader))
+    raise BadValue(f"it has a value of the unknown type {byte}")
+
+
+def read_to_end(value: AnyValue) -> None:
+    """Read the parts of a value that nobody has read."""
+    if isinstance(value, Parts):
+        deque(value.parts, 0)
+    elif isinstance(value, StreamParts):
+        deque(value.nodes, 0)
+        value.rest()
+
+
+def _collection(reader: FileReader, form: Form) -> Whole | Parts:
+    """Return a collection. A *unit* is what its form repeats: an element, a pair or a packed node."""
+    packed = form in _PACKED
+    bytes_max = WHOLE_PACKED_BYTES_MAX if packed or form in _NODES else WHOLE_BYTES_MAX
+    units, size = 1 if packed else reader.count(), 0
+    reader.keep()
+    for done in range(units):
+        if done >= WHOLE_UNITS_MAX or size > bytes_max:
+            before = Reader(reader.since(), reader.spend)
+            elements = chain(_elements(form, before, done), _elements(form, reader, units - done))
+            return Parts(_grouped(_UNITS[form], elements))
+        size += _skip_unit(reader, form)
+    value = reader.since()
+    if size > bytes_max:
+        return Parts(_grouped(_UNITS[form], _elements(form, Reader(value, reader.spend), units)))
+    if form == Form.SET_LISTPACK:  # RESTORE takes this form only from feature level 3.
+        members = [member for (member,), _, _ in _elements(form, Reader(value, reader.spend), units)]
+        return Whole(encode_set(members, integers=False))
+    return Whole(bytes((form,)) + (b"" if packed else encode_length(units)) + value)
+
+
+def _skip_unit(reader: Reader, form: Form) -> int:
+    """Skip a unit, and return its size."""
+    if form == Form.LIST_QUICKLIST:
         reader.length()
-        while (kind := reader.length()) != 0:
-            if kind in (1, 2):
-                reader.length()
-            elif kind in (3, 4):
-                reader.take(4 if kind == 3 else 8)
-            elif kind == 5:
-                reader.skip_string()
-            else:
-                raise BadValue("it has damaged data of a module")
+    size = reader.skip_string()
+    if form == Form.HASH:
+        size += reader.skip_string()
+    elif form in (Form.SORTED_SET, Form.SORTED_SET_TEXT):
+        decode_score(reader, form)
+    return size
 
 
-def _elements(form: Form, reader: Reader, units: int) -> Iterator[tuple[Sequence[bytes], float]]:
-    """Yield the elements in some units: an element, a member with its score, or a field and its value."""
+def _stream(reader: Reader, form: int) -> Whole | StreamParts:
+    count = 0
+
+    def counted() -> Iterator[StreamNode]:
+        nonlocal count
+        for node in decode_nodes(reader):
+            count += len(node.entries)
+            yield node
+
+    rest = cache(lambda: decode_rest(reader, form, count))
+    nodes, first, elements, size = counted(), [], 0, 0
+    for node in nodes:
+        first.append(node)
+        elements += sum([len(fields) for _, fields in node.entries])
+        size += sum([sum(map(len, fields)) for _, fields in node.entries])
+        if elements > WHOLE_STREAM_ELEMENTS_MAX or size > WHOLE_BYTES_MAX:
+            return StreamParts(chain(first, nodes), rest)
+    stream = rest()
+    if sum([len(group.pending) for group in stream.groups]) > WHOLE_STREAM_ELEMENTS_MAX:
+        return StreamParts(iter(first), rest)
+    first_id = first[0].entries[0][0] if first else stream.first_id
+    return Whole(encode_stream(stream._replace(nodes=first, first_id=first_id)))
+
+
+def _elements(form: Form, reader: Reader, units: int) -> Iterator[_Element]:
+    """Yield the elements in some units."""
     for _ in range(units):
         if form in (Form.LIST, Form.SET):
-            yield (reader.string(),), 0
+            yield (reader.string(),), 0, 0
         elif form == Form.HASH:
-            yield (reader.string(), reader.string()), 0
+            yield (reader.string(), reader.string()), 0, 0
         elif form in (Form.SORTED_SET, Form.SORTED_SET_TEXT):
-            yield (reader.string(),), decode_score(reader, form)
-        elif form in (Form.LIST_QUICKLIST, Form.LIST_QUICKLIST_ZIPLISTS):
+            yield (reader.string(),), decode_score(reader, form), 0
+        elif form in _NODES:
             for element in decode_node(reader, packed=form == Form.LIST_QUICKLIST):
-                yield (element,), 0
+                yield (element,), 0, 0
         else:
-            value = decode_value(bytes((form,)) + encode_string(reader.string()), reader.spend)
+            packed = reader.string()
+            value = decode_value(
+                bytes((form,)) + encode_length(len(packed)) + packed, reader.spend, None, REDIS_8_8
+            )
             assert isinstance(value, Value), "streams have forms of their own"
             if value.kind is Kind.HASH:
-                yield from ((pair, 0) for pair in pairs_of(list(value.elements)))
+                yield from ((pair, 0, 0) for pair in pairs_of(list(value.elements)))
             else:
                 for element, score in zip(value.elements, value.scores or repeat(0.0), strict=False):
-                    yield (element,), score
+                    yield (element,), score, 0
 
 
-def _grouped(form: Form, elements: Iterator[tuple[Sequence[bytes], float]]) -> Iterator[Value]:
+def _grouped(kind: Kind, elements: Iterator[_Element]) -> Iterator[Value]:
     """Yield elements in groups of a limited size."""
-    kind = _UNITS[form]
     flat: list[bytes] = []
     scores: list[float] = []
+    times: list[int] = []
     size = 0
-    for element, score in elements:
+    for element, score, expire_at in elements:
         flat += element
-        scores += [score] if kind is Kind.SORTED_SET else []
+        if kind is Kind.SORTED_SET:
+            scores.append(score)
+        elif kind is Kind.HASH:
+            times.append(expire_at)
         size += sum(map(len, element))
         if len(flat) >= PART_ELEMENTS or size > WHOLE_BYTES_MAX:
-            yield Value(kind, flat, scores)
-            flat, scores, size = [], [], 0
+            yield Value(kind, flat, scores, times)
+            flat, scores, times, size = [], [], [], 0
     if flat:
-        yield Value(kind, flat, scores)
+        yield Value(kind, flat, scores, times)

@@ -1,6 +1,6 @@
-"""Writes an RDB file, as Redis 7.0 does.
+"""Writes an RDB file.
 
-file      REDIS0010 | auxiliary fields | functions | databases | 0xff | CRC-64 (8 bytes)
+file      REDIS0010 or VALKEY080 | auxiliary fields | functions | databases | 0xff | CRC-64 (8 bytes)
 database  0xfe, number | 0xfb, keys, keys with a TTL | entries
 entry     [0xfc, expire time (8 bytes)] | form of the value | key | value
 """
@@ -8,9 +8,10 @@ entry     [0xfc, expire time (8 bytes)] | form of the value | key | value
 from collections.abc import Iterable
 from typing import BinaryIO, Final
 
-from respraft.rdb.dump import VERSION, crc64
+from respraft.rdb.dump import crc64
 from respraft.rdb.file_format import Code
 from respraft.rdb.primitives import encode_length, encode_string
+from respraft.rdb.versions import REDIS_7_0, is_valkey
 
 _BUFFER_BYTES: Final = 256 << 10
 
@@ -18,13 +19,13 @@ _BUFFER_BYTES: Final = 256 << 10
 class RdbWriter:
     """Writes one file sequentially. All methods raise OSError if the file cannot be written."""
 
-    def __init__(self, file: BinaryIO) -> None:
+    def __init__(self, file: BinaryIO, version: int = REDIS_7_0) -> None:
         """Write the beginning of the file."""
         self._file = file
         self._parts: list[bytes] = []
         self._size = 0  # The size of the parts.
         self._crc = 0
-        self._write(b"REDIS%04d" % VERSION)
+        self._write((b"VALKEY%03d" if is_valkey(version) else b"REDIS%04d") % version)
 
     def field(self, name: bytes, value: bytes) -> None:
         """Write an auxiliary field. Redis shows some of them in its log."""

@@ -22,6 +22,9 @@ VALUE_BYTES_MAX: Final = 512 << 20
 DECOMPRESSED_BYTES: Final = 8 << 10
 """Decompressing this many bytes takes about as long as reading one element."""
 
+_EXPANSION_MAX: Final = 88
+"""LZF makes at most 264 bytes of 3."""
+
 Spend: TypeAlias = Callable[[int], None]
 """Called with a number of elements before they are read. It may raise, so that a small payload that is
 decompressed to a huge value costs little."""
@@ -36,6 +39,17 @@ _INTEGERS: Final = ((0xC0, "<b", 1 << 7), (0xC1, "<h", 1 << 15), (0xC2, "<i", 1 
 
 class BadValue(Exception):
     """The bytes are not a value in Redis's format."""
+
+
+class BadFile(BadValue):
+    """A file cannot be read beyond an offset."""
+
+    def __init__(self, offset: int, reason: str) -> None:
+        super().__init__(f"at offset {offset}: {reason}")
+
+
+class ForeignValue(BadValue):
+    """The value has a type that respraft lacks. The text names the type."""
 
 
 class Reader:
@@ -122,6 +136,8 @@ class Reader:
         self.spend(length // DECOMPRESSED_BYTES)
         if self._spend_bytes is not None:
             self._spend_bytes(length)
+        if length > _EXPANSION_MAX * compressed:
+            raise BadValue("a compressed string is damaged")
         try:
             value: bytes | None = lzf.decompress(self.take(compressed), length)
         except ValueError:
@@ -129,6 +145,17 @@ class Reader:
         if value is None or len(value) != length:
             raise BadValue("a compressed string is damaged")
         return value
+
+    def skip_string(self) -> int:
+        """Take a string without decoding it. Return its length."""
+        first = self.byte()
+        if 0xC0 <= first <= 0xC2:
+            return len(self.take(1 << first - 0xC0))
+        if first == 0xC3:
+            compressed, length = self.length(), self.length()
+            self.take(compressed)
+            return length
+        return len(self.take(self._length(first)))
 
 
 def encode_length(length: int) -> bytes:

@@ -1,23 +1,27 @@
 """Streams in Redis's format.
 
     stream     nodes | entries | last id | [first id | highest deleted id | entries ever added] | groups
+               | {producers}
     node       its first id | a listpack
     listpack   live entries | deleted entries | names of the first entry | 0 | entries
     entry      form | distance from the node's first id | [names and] values | number of elements
-    group      name | last id | [entries read] | pending entries | consumers
-    consumer   name | last activity | ids of its pending entries
+    group      name | last id | [entries read] | pending entries | consumers | {ids of released entries}
+    consumer   name | last activity | {last delivery} | ids of its pending entries
+    producers  duration | most iids | for each: name, iids with their entry ids | iids added | duplicates
 
-Redis 7.0 writes everything (form 19). Older versions leave out what is in brackets (form 15).
+Redis 7.0 writes form 19. Older versions leave out what is in brackets (form 15). Newer ones add what is in
+braces: the last delivery (21), the producers (26), and the released entries (27).
 
 An id is 16 bytes: milliseconds and sequence, both big-endian.
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.rdb.listpack import decode_listpack, encode_listpack
 from respraft.rdb.primitives import BadValue, Reader, as_integer, encode_length, encode_string
+from respraft.rdb.versions import REDIS_8_6, REDIS_8_8, holds
 
 Entry: TypeAlias = tuple[bytes, list[bytes]]
 """Id and fields: the first name, its value, the second name, and so on."""
@@ -25,7 +29,9 @@ Entry: TypeAlias = tuple[bytes, list[bytes]]
 FORM: Final = 19
 FORM_BEFORE_7: Final = 15
 FORM_7_2: Final = 21
-"""Redis 7.2: each consumer has a second time, when it got an entry last. RESTORE does not take this form."""
+FORM_8_6: Final = 26
+FORM_8_8: Final = 27
+FORMS: Final = frozenset({FORM_BEFORE_7, FORM, FORM_7_2, FORM_8_6, FORM_8_8})
 
 UNKNOWN_COUNT: Final = -1
 """A group has read a number of entries that is not known."""
@@ -34,6 +40,10 @@ _ID_BYTES: Final = 16
 _LOWEST_ID: Final = bytes(_ID_BYTES)
 _INT64_MAX: Final = (1 << 63) - 1
 _UINT64: Final = 1 << 64
+
+_DURATION_MAX_S: Final = 86_400
+_IIDS_MAX: Final = 10_000
+"""The limits of XCFGSET."""
 
 _DELETED: Final = 1
 _SAME_NAMES: Final = 2
@@ -64,6 +74,27 @@ class Pending(NamedTuple):
     deliveries: int
 
 
+class Released(NamedTuple):
+    """A pending entry that XNACK has taken from its consumer."""
+
+    id: bytes
+    deliveries: int
+
+
+class ProducersValue(NamedTuple):
+    """What XADD IDMP remembers. The defaults are those of a stream that has never used it."""
+
+    duration_s: int = 100
+    size_max: int = 100
+    iids: Sequence[tuple[bytes, bytes, bytes]] = ()
+    """Producer, idempotent id and entry id. The oldest one of a producer comes first."""
+    added: int = 0
+    duplicates: int = 0
+
+
+NO_PRODUCERS: Final = ProducersValue()
+
+
 class GroupValue(NamedTuple):
     """A consumer group."""
 
@@ -75,6 +106,8 @@ class GroupValue(NamedTuple):
     """In the order of their ids."""
     consumers: dict[bytes, int]
     """When each one was active last, Unix ms."""
+    released: Sequence[Released] = ()
+    """In the order of their release. They are not among `pending`."""
 
 
 class StreamValue(NamedTuple):
@@ -87,23 +120,43 @@ class StreamValue(NamedTuple):
     max_deleted_id: bytes
     added: int
     groups: list[GroupValue]
+    producers: ProducersValue = NO_PRODUCERS
+
+
+def form_of_stream(stream: StreamValue) -> int:
+    """Return the oldest form that holds a stream."""
+    if any(group.released for group in stream.groups):
+        return FORM_8_8
+    return FORM if stream.producers == NO_PRODUCERS else FORM_8_6
+
+
+def reduce_stream(stream: StreamValue, version: int) -> StreamValue:
+    """Return what a version can hold of a stream. Released entries go to a consumer with an empty name."""
+    if not holds(version, REDIS_8_6):
+        stream = stream._replace(producers=NO_PRODUCERS)
+    if not holds(version, REDIS_8_8):
+        stream = stream._replace(groups=list(map(_without_released, stream.groups)))
+    return stream
 
 
 def encode_stream(stream: StreamValue) -> bytes:
-    """Return a stream as Redis 7.0 writes it."""
+    """Return a stream in the oldest form that holds it."""
     return b"".join(stream_parts(stream, len(stream.nodes), stream.nodes))
 
 
 def stream_parts(stream: StreamValue, nodes_count: int, nodes: Iterable[StreamNode]) -> Iterator[bytes]:
     """Yield the parts of what `encode_stream` returns. The nodes come one by one, and not from `stream`."""
-    yield bytes((FORM,)) + encode_length(nodes_count)
+    form = form_of_stream(stream)
+    yield bytes((form,)) + encode_length(nodes_count)
     for node in nodes:
         yield encode_string(node.first_id) + encode_string(encode_listpack(_node_elements(node)))
     yield encode_length(stream.length)
     yield from map(_encode_id, (stream.last_id, stream.first_id, stream.max_deleted_id))
     yield encode_length(stream.added) + encode_length(len(stream.groups))
     for group in stream.groups:
-        yield from _encode_group(group)
+        yield from _encode_group(group, form)
+    if form >= FORM_8_6:
+        yield from _encode_producers(stream.producers)
 
 
 def decode_stream(reader: Reader, form: int) -> StreamValue:
@@ -129,7 +182,8 @@ def decode_rest(reader: Reader, form: int, entries: int) -> StreamValue:
     groups = [_decode_group(reader, form) for _ in range(reader.count())]
     if len({group.name for group in groups}) != len(groups):
         raise BadValue("a consumer group comes twice")
-    return StreamValue([], length, last_id, _LOWEST_ID, max_deleted_id, added, groups)
+    producers = _decode_producers(reader) if form >= FORM_8_6 else NO_PRODUCERS
+    return StreamValue([], length, last_id, _LOWEST_ID, max_deleted_id, added, groups, producers)
 
 
 def _node_elements(node: StreamNode) -> list[bytes | int]:
@@ -213,18 +267,32 @@ def _distant_id(first: bytes, ms: bytes, sequence: bytes) -> bytes:
     return _two_longs.pack((first_ms + _number(ms)) % _UINT64, (first_sequence + _number(sequence)) % _UINT64)
 
 
-def _encode_group(group: GroupValue) -> Iterator[bytes]:
+def _without_released(group: GroupValue) -> GroupValue:
+    if not group.released:
+        return group
+    pending = sorted(
+        [*group.pending, *[Pending(each.id, b"", 0, each.deliveries) for each in group.released]]
+    )
+    return group._replace(pending=pending, consumers={b"": 0} | group.consumers, released=())
+
+
+def _encode_group(group: GroupValue, form: int) -> Iterator[bytes]:
     own: dict[bytes, list[bytes]] = {name: [] for name in group.consumers}
-    entries_read = UNKNOWN_COUNT if group.entries_read is None else group.entries_read
-    yield encode_string(group.name) + _encode_id(group.last_id) + encode_length(entries_read % _UINT64)
-    yield encode_length(len(group.pending))
     for pending in group.pending:
         own[pending.consumer].append(pending.id)
+    entries_read = UNKNOWN_COUNT if group.entries_read is None else group.entries_read
+    yield encode_string(group.name) + _encode_id(group.last_id) + encode_length(entries_read % _UINT64)
+    yield encode_length(len(group.pending) + len(group.released))
+    for pending in _without_released(group).pending:
         yield pending.id + pending.delivered_ms.to_bytes(8, "little") + encode_length(pending.deliveries)
     yield encode_length(len(group.consumers))
     for name, seen_ms in group.consumers.items():
-        yield encode_string(name) + seen_ms.to_bytes(8, "little") + encode_length(len(own[name]))
+        times = seen_ms.to_bytes(8, "little") * (2 if form >= FORM_7_2 else 1)
+        yield encode_string(name) + times + encode_length(len(own[name]))
         yield from own[name]
+    if form >= FORM_8_8:
+        yield encode_length(len(group.released))
+        yield from (each.id for each in group.released)
 
 
 def _decode_group(reader: Reader, form: int) -> GroupValue:
@@ -244,17 +312,48 @@ def _decode_group(reader: Reader, form: int) -> GroupValue:
     for _ in range(consumers_count):
         consumer = reader.string()
         consumers[consumer] = _decode_time(reader)
-        if form == FORM_7_2:
+        if form >= FORM_7_2:
             reader.take(8)
         own = [reader.take(_ID_BYTES) for _ in range(reader.count(_ID_BYTES))]
         owners |= dict.fromkeys(own, consumer)
         owned += len(own)
+    released = []
+    for _ in range(reader.count(_ID_BYTES) if form >= FORM_8_8 else 0):
+        entry_id = reader.take(_ID_BYTES)
+        if entry_id not in deliveries:
+            raise BadValue("a released entry is not pending")
+        released.append(Released(entry_id, deliveries.pop(entry_id)[1]))
+        pending_count -= 1
     if not pending_count == owned == len(deliveries) == len(owners) or deliveries.keys() != owners.keys():
         raise BadValue("not each pending entry has one consumer")
     if len(consumers) != consumers_count:
         raise BadValue("a consumer comes twice")
     pending = [Pending(entry_id, owners[entry_id], *deliveries[entry_id]) for entry_id in sorted(deliveries)]
-    return GroupValue(name, last_id, entries_read, pending, consumers)
+    return GroupValue(name, last_id, entries_read, pending, consumers, tuple(released))
+
+
+def _encode_producers(producers: ProducersValue) -> Iterator[bytes]:
+    own: dict[bytes, list[bytes]] = {}
+    for name, iid, entry_id in producers.iids:
+        own.setdefault(name, []).append(encode_string(iid) + _encode_id(entry_id))
+    yield from map(encode_length, (producers.duration_s, producers.size_max, len(own)))
+    for name, iids in own.items():
+        yield encode_string(name) + encode_length(len(iids))
+        yield from iids
+    yield from map(encode_length, (producers.added, producers.duplicates))
+
+
+def _decode_producers(reader: Reader) -> ProducersValue:
+    duration_s, size_max = reader.length(), reader.length()
+    if not (0 < duration_s <= _DURATION_MAX_S and 0 < size_max <= _IIDS_MAX):
+        raise BadValue("a stream has wrong settings for idempotent ids")
+    iids = []
+    for _ in range(reader.count(2)):
+        name = reader.string()
+        iids += [(name, reader.string(), _decode_id(reader)) for _ in range(reader.count(3))]
+    if len({iid[:2] for iid in iids}) != len(iids):
+        raise BadValue("an idempotent id comes twice")
+    return ProducersValue(duration_s, size_max, tuple(iids), _decode_count(reader), _decode_count(reader))
 
 
 def _encode_id(entry_id: bytes) -> bytes:

@@ -5,8 +5,10 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
+from respraft.rdb.file_format import Code
+from respraft.rdb.foreign import module_type, skip_key_metadata
 from respraft.rdb.listpack import (
     OVERHEAD_BYTES,
     decode_intset,
@@ -19,8 +21,20 @@ from respraft.rdb.listpack import (
     join_elements,
     pairs_of,
 )
-from respraft.rdb.primitives import BadValue, Reader, Spend, encode_length, encode_string
-from respraft.rdb.streams import FORM, FORM_BEFORE_7, StreamValue, decode_stream
+from respraft.rdb.primitives import (
+    BadValue,
+    ForeignValue,
+    Reader,
+    Spend,
+    as_integer,
+    encode_length,
+    encode_string,
+)
+from respraft.rdb.streams import FORM, FORM_7_2, FORM_8_6, FORM_8_8, FORMS, StreamValue, decode_stream
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
+
+_OF_VALKEY: Final = 256
+"""Added to the forms that only Valkey has, because Redis uses their bytes for others."""
 
 
 class Form(IntEnum):
@@ -32,6 +46,7 @@ class Form(IntEnum):
     SORTED_SET_TEXT = 3
     HASH = 4
     SORTED_SET = 5
+    MODULE = 7
     HASH_ZIPMAP = 9
     LIST_ZIPLIST = 10
     SET_INTSET = 11
@@ -41,6 +56,44 @@ class Form(IntEnum):
     HASH_LISTPACK = 16
     SORTED_SET_LISTPACK = 17
     LIST_QUICKLIST = 18
+    SET_LISTPACK = 20
+    HASH_TTLS_EARLY = 22
+    HASH_LISTPACK_TTLS_EARLY = 23
+    """Release candidates of Redis 7.4 write these two. They lack the first expire time of the next two."""
+    HASH_TTLS = 24
+    """first expire time (8) | count | for each: 0, or 1 + its distance from that time; field; value"""
+    HASH_LISTPACK_TTLS = 25
+    """first expire time (8) | a listpack of field, value, and expire time or 0"""
+    ARRAY = 28
+    HASH_TTLS_VALKEY = _OF_VALKEY + 22
+    """count | for each: field, value, expire time or -1 (8)"""
+
+
+TTL_FORMS: Final = frozenset(
+    {
+        Form.HASH_TTLS_EARLY,
+        Form.HASH_LISTPACK_TTLS_EARLY,
+        Form.HASH_TTLS,
+        Form.HASH_LISTPACK_TTLS,
+        Form.HASH_TTLS_VALKEY,
+    }
+)
+"""Hashes whose fields may have TTLs."""
+
+FIELD_EXPIRE_AT_MAX: Final = (1 << 48) - 1
+"""Redis loads no later expire time of a field. It is in the year 10889."""
+
+_VERSIONS: Final[dict[int, int]] = {
+    Form.HASH_TTLS: REDIS_7_4,
+    Form.HASH_LISTPACK_TTLS: REDIS_7_4,
+    FORM_8_6: REDIS_8_6,
+    FORM_8_8: REDIS_8_8,
+    Form.HASH_TTLS_VALKEY - _OF_VALKEY: VALKEY_9,
+}
+"""The forms that are written and that Redis 7.0 lacks."""
+
+Field: TypeAlias = tuple[bytes, bytes, int]
+"""A field of a hash, its value, and its expire time: Unix ms, or 0."""
 
 
 class Kind(IntEnum):
@@ -61,6 +114,8 @@ class Value(NamedTuple):
     """A string (one element); elements or members; fields and values in turn."""
     scores: Sequence[float] = ()
     """The scores of a sorted set."""
+    expire_times: Sequence[int] = ()
+    """For each field of a hash: Unix ms, or 0. Empty if its form has none."""
 
 
 _NODE_BYTES_MAX: Final = (4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10)
@@ -71,10 +126,23 @@ _COUNTED_NODE_BYTES_MAX: Final = 8 << 10
 
 _double: Final = struct.Struct("<d").pack
 
+_time: Final = struct.Struct("<q").pack
+_TIME_MAX: Final = (1 << 63) - 1
+
 _PLAIN: Final = 1
 _PACKED: Final = 2
 _ESTIMATED_OVERHEAD_BYTES: Final = 8
 """What Redis expects a new element to need besides its bytes."""
+
+
+def form_of(byte: int, version: int) -> int:
+    """Return the form that the first byte of a value means in a version."""
+    return byte + _OF_VALKEY if is_valkey(version) and byte > FORM_7_2 else byte
+
+
+def version_for(value: bytes) -> int:
+    """Return the oldest version that has the form of a value. An `encode` function has returned it."""
+    return _VERSIONS.get(value[0], REDIS_7_0)
 
 
 def encode_text(value: bytes) -> bytes:
@@ -105,6 +173,20 @@ def encode_hash(pairs: Sequence[tuple[bytes, bytes]], *, packed: bool) -> bytes:
     return bytes((Form.HASH,)) + encode_length(len(pairs)) + b"".join(map(encode_string, elements))
 
 
+def hash_parts(fields: Iterable[Field], count: int, first_ms: int, version: int) -> Iterator[bytes]:
+    """Yield a hash with TTLs in parts, for Redis or for Valkey. `first_ms` is its first expire time."""
+    if is_valkey(version):
+        yield bytes((Form.HASH_TTLS_VALKEY - _OF_VALKEY,)) + encode_length(count)
+        for field, value, expire_at in fields:
+            yield encode_string(field) + encode_string(value) + _time(expire_at or -1)
+        return
+    first_ms = min(first_ms, FIELD_EXPIRE_AT_MAX)
+    yield bytes((Form.HASH_TTLS,)) + _time(first_ms) + encode_length(count)
+    for field, value, expire_at in fields:
+        distance = min(expire_at, FIELD_EXPIRE_AT_MAX) - first_ms + 1 if expire_at else 0
+        yield encode_length(distance) + encode_string(field) + encode_string(value)
+
+
 def encode_sorted_set(members: Sequence[tuple[bytes, float]], *, packed: bool) -> bytes:
     """Return a sorted set; its members come in their order."""
     if packed:
@@ -119,11 +201,15 @@ def encode_score(score: float) -> bytes:
     return _double(score)
 
 
-def decode_value(data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> Value | StreamValue:
+def decode_value(
+    data: bytes, spend: Spend, spend_bytes: Spend | None = None, version: int = REDIS_7_0
+) -> Value | StreamValue:
     """Return the value that fills all of the bytes. Raises BadValue, and what the two functions raise."""
     reader = Reader(data, spend, spend_bytes)
-    form = reader.byte()
-    value = decode_stream(reader, form) if form in (FORM, FORM_BEFORE_7) else _decode(reader, form)
+    form = form_of(reader.byte(), version)
+    if version <= REDIS_7_0 and (form > FORM or form == Form.MODULE):
+        raise BadValue(f"the form {form} is unknown")
+    value = decode_stream(reader, form) if form in FORMS else _decode(reader, form)
     if reader.left:
         raise BadValue("bytes follow the value")
     if isinstance(value, Value):
@@ -177,7 +263,53 @@ def _decode(reader: Reader, form: int) -> Value:
             pairs = list(pairs_of(decode_pairs(reader.string(), reader.spend)))
             scores = [_number(score) for _, score in pairs]
             return Value(Kind.SORTED_SET, [member for member, _ in pairs], scores)
+    return _decode_newer(reader, form)
+
+
+def _decode_newer(reader: Reader, form: int) -> Value:
+    """Return a value of a form that Redis 7.0 lacks."""
+    if form in TTL_FORMS:
+        fields = list(decode_fields(reader, form))
+        elements = [element for field in fields for element in field[:2]]
+        return Value(Kind.HASH, elements, (), [field[2] for field in fields])
+    match form:
+        case Form.SET_LISTPACK:
+            return Value(Kind.SET, decode_listpack(reader.string(), reader.spend))
+        case Form.MODULE:
+            raise ForeignValue(module_type(reader))
+        case Form.ARRAY:
+            raise ForeignValue("array")
+        case Code.KEY_METADATA:
+            raise ForeignValue(skip_key_metadata(reader))
     raise BadValue(f"the form {form} is unknown")
+
+
+def decode_fields(reader: Reader, form: int) -> Iterator[Field]:
+    """Yield the fields of a hash in one of `TTL_FORMS`."""
+    first_ms = 1
+    if form in (Form.HASH_TTLS, Form.HASH_LISTPACK_TTLS):
+        first_ms = int.from_bytes(reader.take(8), "little")
+    if form in (Form.HASH_LISTPACK_TTLS, Form.HASH_LISTPACK_TTLS_EARLY):
+        flat = decode_listpack(reader.string(), reader.spend)
+        if len(flat) % 3:
+            raise BadValue("a field has no expire time")
+        for at in range(0, len(flat), 3):
+            yield flat[at], flat[at + 1], _expire_time(as_integer(flat[at + 2]))
+        return
+    for _ in range(reader.count(3)):
+        if form == Form.HASH_TTLS_VALKEY:
+            field, value = reader.string(), reader.string()
+            expire_at = int.from_bytes(reader.take(8), "little", signed=True)
+            yield field, value, 0 if expire_at == -1 else _expire_time(expire_at or 1)
+        else:
+            distance = reader.length()
+            yield reader.string(), reader.string(), _expire_time(distance and first_ms + distance - 1)
+
+
+def _expire_time(number: int | None) -> int:
+    if number is None or not 0 <= number <= _TIME_MAX:
+        raise BadValue("a field has a wrong expire time")
+    return number
 
 
 def decode_node(reader: Reader, *, packed: bool) -> list[bytes]:

@@ -17,6 +17,7 @@ WATCHED: Final = {
     "requests": ["respraft.resp", "respraft.engine", "respraft.commands", "respraft.keyspace"],
     "frames": ["respraft.peer", "respraft.raft", "respraft.replica"],
     "notices": ["respraft.server", "respraft.monitoring"],
+    "files": ["respraft.rdb", "respraft.migration"],
     "rows": ["respraft.rdb", "respraft.replica", "respraft.storage"],
 }
 """The code in which atheris looks for new ways, by target. Each module costs time at the start."""

@@ -4,9 +4,12 @@ requests   a client sends the bytes: they are parsed, and the commands run on a 
 frames     a peer sends the bytes: in frames with a right checksum, to a node of a cluster
 notices    the server of a peer sends the bytes: to each part of the server that gets notices
 rows       a disk holds the bytes: in the log, in the state, or in the argument of RESTORE
+files      `respraft import` reads the bytes: as an RDB file, an AOF, a manifest, or a payload of any version
 """
 
 import asyncio
+import io
+from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
@@ -22,6 +25,8 @@ from respraft.commands.registry import lookup
 from respraft.engine.definition import Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import count_key, encode_counts, record_key
+from respraft.migration.commands import commands_of, divided
+from respraft.migration.held_ttls import HeldTtls
 from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.codec import HANDSHAKE, Codec, FrameReader, PeerProtocolError, encode_frame
@@ -29,8 +34,12 @@ from respraft.peer.fragments import Reassembly
 from respraft.peer.snapshot_transfer import CODEC
 from respraft.raft.message import NodeId
 from respraft.raft.violations import Violation
+from respraft.rdb.aof import files_of_manifest, read_commands
+from respraft.rdb.dump import seal
+from respraft.rdb.file_reader import Entry, RdbReader
 from respraft.rdb.primitives import BadValue
 from respraft.rdb.values import decode_value
+from respraft.rdb.versions import REDIS_8_8, VALKEY_9
 from respraft.replica.message import BusMessage
 from respraft.replica.payload import UnknownPayload, parse_foreign
 from respraft.replica.status import ReplicaMessage
@@ -173,11 +182,31 @@ def rows(data: bytes) -> None:
             _machine_with(data).read([(0, read)], 0, 0)
 
 
+def files(data: bytes) -> None:
+    """A file has any bytes. It is read or refused, and RESTORE takes or refuses it as a value."""
+    with suppress(BadValue):
+        for item in RdbReader(io.BytesIO(data)).items():
+            if isinstance(item, Entry):
+                deque(commands_of(item), 0)
+    with suppress(BadValue):
+        for args in read_commands(io.BytesIO(data), len(data)):
+            deque(map(HeldTtls().postponed, divided(args)), 0)
+    with suppress(BadValue):
+        files_of_manifest(data)
+    keyspace = Keyspace()
+    keyspace.machine.use_level(3)
+    for version in (REDIS_8_8, VALKEY_9):
+        for command in ([b"RESTORE", b"key", b"0", seal(data, version), b"REPLACE"], [b"DUMP", b"key"]):
+            reply = keyspace.run(command)
+            assert not (isinstance(reply, ReplyError) and reply.text.startswith("internal error")), reply
+
+
 TARGETS: Final[Mapping[str, Callable[[bytes], None]]] = {
     "requests": requests,
     "frames": frames,
     "notices": notices,
     "rows": rows,
+    "files": files,
 }
 
 

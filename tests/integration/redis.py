@@ -15,12 +15,12 @@ from tests.integration.ports import LOOPBACK, free_ports
 
 
 @contextmanager
-def redis_server(directory: Path, *options: str) -> Iterator[Any]:
+def redis_server(directory: Path, *options: str, program: str = "redis-server") -> Iterator[Any]:
     """Run a server that loads `dump.rdb` from its directory. Yield a client."""
     directory.mkdir(parents=True, exist_ok=True)
     (port,) = free_ports(1)
     words = ["--port", str(port), "--dir", str(directory), "--save", "", "--logfile", "redis.log"]
-    process = subprocess.Popen(["redis-server", *words, "--enable-debug-command", "yes", *options])
+    process = subprocess.Popen([program, *words, "--enable-debug-command", "yes", *options])
     client = redis.Redis(LOOPBACK, port)
     try:
         eventually(lambda: _answers(client), what="redis-server is ready")

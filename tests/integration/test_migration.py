@@ -13,7 +13,7 @@ import pytest
 import redis
 
 from tests.integration.cluster import REPOSITORY, Cluster
-from tests.integration.commands import address, done, refused, respraft
+from tests.integration.commands import address, done, refused
 from tests.integration.eventually import eventually
 from tests.integration.redis import port_of, redis_server
 
@@ -35,7 +35,7 @@ def test_a_dump_of_redis_goes_in_and_comes_out_with_the_same_digest(
         client.flushall()
     for _ in range(2):  # An import can be repeated.
         text = done("import", tmp_path / "source/dump.rdb", address(shared_cluster, 2))
-        assert "Refused" not in text
+        assert "Left out" not in text
     (tmp_path / "target").mkdir()
     done("export", address(shared_cluster, 3), tmp_path / "target/dump.rdb")
     with redis_server(tmp_path / "target") as target:
@@ -105,8 +105,9 @@ def test_a_backup_becomes_an_rdb_file(shared_cluster: Cluster, tmp_path: Path) -
         client.hset("hash", mapping={"field": 1})
         client.execute_command("HEXPIRE", "hash", 1000, "FIELDS", 1, "field")
     done("backup", address(shared_cluster, 1), tmp_path / "backup")
-    text = done("export", tmp_path / "backup", tmp_path / "dump.rdb")
-    assert text.splitlines()[1] == "The fields of 1 hashes no longer expire: Redis 7.0 cannot do that."
+    assert "Redis 7.4 and later" in done("export", tmp_path / "backup", tmp_path / "newer.rdb")
+    text = done("export", "--for", "redis-7.0", tmp_path / "backup", tmp_path / "dump.rdb")
+    assert text.splitlines()[2] == "The fields of 1 hashes no longer expire."
     with redis_server(tmp_path) as target:
         assert (target.get("key"), target.hgetall("hash")) == (b"value", {b"field": b"1"})
 
@@ -115,14 +116,12 @@ def test_wrong_files_are_refused_with_one_line(shared_cluster: Cluster, tmp_path
     place, wrong = address(shared_cluster, 1), tmp_path / "wrong"
     wrong.write_bytes(b"hello")
     assert "it is not an RDB file" in refused("import", wrong, place)
-    wrong.write_bytes(b"REDIS0012" + bytes(100))
-    assert "a newer Redis has written it" in refused("import", wrong, place)
+    wrong.write_bytes(b"REDIS0099\x63\x01k")
+    assert "unknown type 99. Its version 99 is newer" in refused("import", wrong, place)
     assert "cannot be read" in refused("import", tmp_path / "nothing", place)
     shutil.copy(FIXTURES / "redis-7.2.rdb", wrong)
     wrong.write_bytes(wrong.read_bytes()[:-9])
-    ended = respraft("import", wrong, place)
-    assert ended.returncode == 2
-    assert "it ends too early" in ended.stderr
+    assert "it ends too early. Nothing was changed" in refused("import", wrong, place)
 
 
 class Writer(threading.Thread):
@@ -180,7 +179,7 @@ def test_a_running_redis_is_followed_until_the_switch(shared_cluster: Cluster, t
             process.send_signal(signal.SIGINT)
             text = process.stdout.read()
         assert process.returncode == 0
-        assert text.endswith("The copy is up to date.\n") and "Refused" not in text
+        assert text.endswith("The copy is up to date.\n") and "Left out" not in text
         digest = source.execute_command("DEBUG", "DIGEST")
     (tmp_path / "target").mkdir()
     done("export", address(shared_cluster, 2), tmp_path / "target/dump.rdb")

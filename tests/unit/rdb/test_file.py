@@ -1,6 +1,7 @@
 """RDB files: what is written is read, also in parts, and damage is found."""
 
 import io
+import tracemalloc
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +21,7 @@ from respraft.rdb.file_reader import (
     Whole,
 )
 from respraft.rdb.file_writer import RdbWriter
-from respraft.rdb.primitives import BadValue, encode_string
+from respraft.rdb.primitives import BadValue, encode_length, encode_string
 from respraft.rdb.values import (
     Value,
     decode_value,
@@ -119,15 +120,62 @@ def test_older_and_rarer_content_is_read() -> None:
         Script(b"return 1"),
         Entry(0, b"hash", 16_000, Whole(b"\x09" + encode_string(zipmap))),
         Entry(0, b"scores", 0, Whole(b"\x03\x01\x01a\x031.5")),
-        Entry(0, b"module", 0, Unknown("value of a module")),
+        Entry(0, b"module", 0, Unknown("value of the module type AAAAAAAAA")),
+        Unknown("data of the module type AAAAAAAAA"),
     ]
+
+
+def unchecked(body: bytes, head: bytes = b"REDIS0014") -> bytes:
+    return head + body + b"\xff" + bytes(8)
+
+
+def test_slots_and_key_metadata_are_read_as_each_server_means_them() -> None:
+    key = b"\x00\x01k\x01v"
+    metadata = b"\xf3\x01" + (0b000001_000010_000011_000100 << 8).to_bytes(4, "little") + b"\x02\x05\x00"
+    assert read(unchecked(b"\xf4\x01\x02\x00" + metadata + key + key)) == [
+        Entry(0, b"k", 0, Text(b"v"), Unknown("key metadata of a module (BCDE)")),
+        Entry(0, b"k", 0, Text(b"v")),
+    ]
+    assert read(unchecked(b"\xf3\x03job\x01\x05\x09" + key, b"VALKEY080")) == [
+        Unknown("the rest of the slots that the source is still importing"),
+        Entry(0, b"k", 0, Text(b"v")),
+    ]
+
+
+def test_a_short_list_of_many_numbers_comes_in_parts() -> None:
+    value = encode_list([b"%d" % (number % 100) for number in range(40_000)])
+    assert [command[0] for command in commands(written((b"key", 0, value)))] == [b"DEL"] + [b"RPUSH"] * 40
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"\x00\x01k" + encode_length(1 << 62),
+        b"\x00\x01k" + encode_length(500 << 20),
+        b"\x00\x01k\xc3\x01" + encode_length(500 << 20) + b"x",
+        b"\x02\x01k" + encode_length(1 << 62) + b"\xfe",
+        b"\x18\x01k" + bytes(8) + encode_length(1 << 62) + b"\xfe",
+        b"\x1b\x01k" + encode_length(1 << 62),
+    ],
+    ids=["huge", "long", "compressed", "set", "hash", "stream"],
+)
+@pytest.mark.parametrize("has_size", [False, True])
+def test_a_damaged_length_takes_no_memory(value: bytes, has_size: bool, tmp_path: Path) -> None:
+    size = (tmp_path / "file").write_bytes(unchecked(value))
+    tracemalloc.start()
+    try:
+        with (tmp_path / "file").open("rb") as file, pytest.raises(BadValue, match=r"^at offset \d+: [^:]*$"):
+            list(RdbReader(file, size if has_size else None).items())
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
 
 
 def test_damage_is_found() -> None:
     file = (FIXTURES / "redis-7.2.rdb").read_bytes()
     assert len(commands(file)) > 16
     for size in (0, 8, 9, 100, len(file) // 2, len(file) - 1):
-        with pytest.raises(BadValue):
+        with pytest.raises(BadValue, match=r"not an RDB file|^at offset \d+: it ends too early$"):
             commands(file[:size])
     damaged = bytearray(file)
     damaged[damaged.index(b"hello")] ^= 1

@@ -1,0 +1,156 @@
+"""Imports an RDB file, an AOF, or a directory with a manifest. All is checked before anything changes."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+from respraft.commands.registry import KEYSPACE
+from respraft.config.values import ConfigError
+from respraft.engine.definition import keys_of
+from respraft.keyspace.record import DATABASES
+from respraft.migration.held_ttls import HeldTtls
+from respraft.migration.importer import Importer, selected
+from respraft.migration.target import Target
+from respraft.rdb.aof import MANIFEST_BYTES_MAX, files_of_manifest, read_commands
+from respraft.rdb.file_reader import MAGIC, RdbReader
+from respraft.rdb.primitives import BadValue, as_integer
+from respraft.resp.errors import ReplyError
+
+Advance = Callable[[int], object]
+
+
+class Checked(NamedTuple):
+    """A file without damage: an RDB part, commands, or one after the other."""
+
+    path: Path
+    commands_at: int
+    size: int
+
+
+def find_files(source: Path) -> list[Path]:
+    """Return the files that a path means, in their order. Raises ConfigError and BadValue."""
+    if source.is_dir():
+        manifests = sorted(path for path in source.glob("*.manifest") if not path.name.startswith("temp-"))
+        if len(manifests) != 1:
+            raise ConfigError(
+                f"{source} has {len(manifests)} manifests. Name a file, a manifest, or the AOF directory of "
+                "Redis (appenddirname)"
+            )
+        return _listed(manifests[0])
+    if source.suffix == ".manifest":
+        return _listed(source)
+    for manifest in source.parent.glob("*.manifest"):
+        with suppress(BadValue, ConfigError):
+            listed = _listed(manifest)
+            if source in listed and len(listed) > 1:
+                break
+    else:
+        return [source]
+    raise ConfigError(f"{source} is only a part of an AOF. Import its directory, {source.parent}")
+
+
+def size_of(path: Path) -> int:
+    """Return the size of a file. Raises ConfigError."""
+    with _opened(path) as file:
+        return file.seek(0, 2)
+
+
+def check(path: Path, advance: Advance) -> Checked:
+    """Read a file to its end. Raises BadValue if it is damaged."""
+    size, position = size_of(path), 0
+    with _opened(path) as file:
+        head = file.read(6)
+        file.seek(0)
+        if head.startswith(MAGIC):
+            reader = RdbReader(file, size)
+            for _ in reader.items():
+                if reader.position - position >= 1 << 20:
+                    advance(reader.position - position)
+                    position = reader.position
+            advance(reader.position - position)
+            position = reader.position
+        elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
+            raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
+    checked = Checked(path, position, size)
+    for args in _commands(checked, advance):
+        if args[0].upper() == b"SELECT":
+            selected(args)
+    return checked
+
+
+def import_files(files: list[Checked], importer: Importer, advance: Advance) -> None:
+    """Import files that were checked. Raises ServerFailed."""
+    target = importer.target
+    if any(file.commands_at < file.size for file in files):
+        importer.held = HeldTtls()
+        _delete_named_keys(files, target)
+    for file in files:
+        if file.commands_at:
+            with _opened(file.path) as opened:
+                importer.load(RdbReader(opened, file.size), advance)
+        importer.database = 0
+        for args in _commands(file, advance):
+            importer.execute(args)
+        target.finish()
+    if importer.held is not None:
+        importer.held.release(target)
+        importer.held = None
+
+
+def _delete_named_keys(files: list[Checked], target: Target) -> None:
+    """Delete the keys that the commands name. INCR or RPUSH would add to what the cluster has."""
+    filled = {number for number in range(DATABASES) if target.read(number, [[b"DBSIZE"]]) != [0]}
+    for file in files if filled else ():
+        database = 0
+        for args in _commands(file, lambda _size: None):
+            if args[0].upper() == b"SELECT":
+                database = selected(args)
+            for number, key in _keys(database, args):
+                if number is not None and number in filled:
+                    target.send(number, [b"DEL", key], ordered=False)
+    target.finish()
+
+
+def _keys(database: int, args: list[bytes]) -> list[tuple[int | None, bytes]]:
+    """Return the keys of a command, with their databases."""
+    name = args[0].upper()
+    definition = KEYSPACE.lookup(name)
+    if definition is not None and definition.subcommands and len(args) > 1:
+        definition = definition.subcommands.get(args[1].upper())
+    if definition is None or len(args) < definition.args_min:
+        return []
+    if name == b"MOVE":
+        return [(database, args[1]), (as_integer(args[2]), args[1])]
+    if name == b"COPY" and b"DB" in (options := [arg.upper() for arg in args[3:-1]]):
+        return [(database, args[1]), (as_integer(args[4 + options.index(b"DB")]), args[2])]
+    try:
+        return [(database, key) for key in keys_of(definition, args)]
+    except ReplyError:
+        return []  # The cluster refuses the command, too.
+
+
+def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:
+    with _opened(file.path) as opened:
+        position = opened.seek(file.commands_at)
+        for count, args in enumerate(read_commands(opened, file.size)):
+            yield args
+            if count % 1000 == 0:
+                advance(opened.tell() - position)
+                position = opened.tell()
+        advance(file.size - position)
+
+
+def _listed(manifest: Path) -> list[Path]:
+    with _opened(manifest) as file:
+        return [manifest.parent / name for name in files_of_manifest(file.read(MANIFEST_BYTES_MAX + 1))]
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[BinaryIO]:
+    try:
+        file = path.open("rb")
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+    with file:
+        yield file

@@ -1,0 +1,148 @@
+"""Imports the entries of an RDB file, and the commands that follow it in an AOF or a replication stream.
+
+Each entry replaces its key, and other keys stay. So an import can be repeated.
+"""
+
+import io
+import time
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from respraft.keyspace.record import DATABASES
+from respraft.migration.commands import Command, commands_of, divided
+from respraft.migration.held_ttls import HeldTtls
+from respraft.migration.target import Target
+from respraft.rdb.dump import unseal, version_of
+from respraft.rdb.file_format import Code
+from respraft.rdb.file_reader import (
+    Entry,
+    FileReader,
+    Library,
+    RdbReader,
+    Script,
+    Text,
+    Unknown,
+    Whole,
+    read_value,
+)
+from respraft.rdb.foreign import skip_key_metadata
+from respraft.rdb.primitives import BadValue, as_integer
+
+KEYS: Final = "keys"
+COMMANDS: Final = "commands"
+"""What `Target.done` counts."""
+
+_NO_DATA: Final = frozenset({b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH", b"SPUBLISH"})
+"""Nobody reads the copy between the commands of a transaction. And one refused command would refuse the
+others, too."""
+
+_NO_DATABASE: Final = f"in a database above {DATABASES - 1}"
+
+
+class Importer:
+    """All methods raise ServerFailed if the node does not work."""
+
+    def __init__(self, target: Target, scratch: Path | None = None) -> None:
+        """Begin an import. Large streams wait in the directory `scratch`."""
+        self.target = target
+        self.expired = 0
+        """Keys of the RDB file whose TTL had ended."""
+        self.database = 0
+        """Of the next command."""
+        self.held: HeldTtls | None = None
+        """With this, no key expires during the import."""
+        self._scratch = scratch
+
+    def load(self, file: RdbReader, advance: Callable[[int], object] = lambda _size: None) -> None:
+        """Import an RDB file.
+
+        Args:
+            file: The file, from its beginning.
+            advance: Called with the number of bytes that were read since the last call.
+
+        Raises:
+            BadValue: The file is damaged. What comes before the damage may be imported.
+        """
+        target, position = self.target, 0
+        now_ms = 0 if self.held else time.time_ns() // 1_000_000
+        for item in file.items():
+            match item:
+                case Entry() if 0 < item.expire_at <= now_ms:
+                    self.expired += 1
+                case Entry():
+                    self._create(item, KEYS)
+                case Library(code):
+                    target.send(0, [b"FUNCTION", b"LOAD", b"REPLACE", code], ordered=False)
+                case Script(body):
+                    target.send(0, [b"SCRIPT", b"LOAD", body], ordered=False)
+                case Unknown(name):
+                    target.omissions.add(name)
+            if file.position - position >= 1 << 20:
+                advance(file.position - position)
+                position = file.position
+        target.finish()
+        self.database = file.stream_database
+        advance(file.position - position)
+
+    def execute(self, args: list[bytes]) -> None:
+        """Send a command that the source has executed."""
+        name = args[0].upper()
+        if name in _NO_DATA:
+            return
+        if name == b"SELECT":
+            self.database = selected(args)
+        elif self.database >= DATABASES and name not in (b"FLUSHALL", b"FUNCTION", b"SCRIPT", b"SWAPDB"):
+            self.target.omissions.add(f"command {_NO_DATABASE}", self.database, b"".join(args[1:2]))
+        elif name in (b"RESTORE", b"RESTORE-ASKING") and len(args) >= 4:
+            try:
+                self._create(_restored(self.database, args), COMMANDS)
+            except BadValue as error:
+                self.target.omissions.add("RESTORE that cannot be read", self.database, args[1], str(error))
+        else:
+            self._send(
+                self.database if self.database < DATABASES else 0, divided(args), COMMANDS, ordered=True
+            )
+
+    def _create(self, entry: Entry, counts_as: str) -> None:
+        omissions, value = self.target.omissions, entry.value
+        if entry.database >= DATABASES:
+            omissions.add(f"key {_NO_DATABASE}", entry.database, entry.key)
+        elif isinstance(value, Unknown):
+            omissions.add(value.name, entry.database, entry.key)
+        else:
+            if entry.metadata is not None:
+                omissions.add(entry.metadata.name, entry.database, entry.key)
+            commands: Iterable[Command] = commands_of(entry, self._scratch)
+            is_one = False
+            if counts_as == KEYS and isinstance(value, Text | Whole):
+                commands = list(commands)
+                is_one = len(commands) == 1
+            self._send(entry.database, commands, counts_as, ordered=not is_one)
+
+    def _send(self, database: int, commands: Iterable[Command], counts_as: str, *, ordered: bool) -> None:
+        for command in commands:
+            sent = command if self.held is None else self.held.postponed(command)
+            self.target.send(database, sent, ordered=ordered, counts_as=counts_as)
+            counts_as = ""
+
+
+def selected(args: list[bytes]) -> int:
+    """Return the database of a SELECT. Raises BadValue."""
+    database = as_integer(args[-1])
+    if database is None or database < 0:
+        raise BadValue("a SELECT has no number of a database")
+    return database
+
+
+def _restored(database: int, args: list[bytes]) -> Entry:
+    """Return the entry that RESTORE has made. Its payload may be too large or too new for the cluster."""
+    expire_at = as_integer(args[2]) or 0
+    if expire_at and b"ABSTTL" not in map(bytes.upper, args[4:]):
+        expire_at += time.time_ns() // 1_000_000
+    data = unseal(args[3], any_version=True)
+    reader = FileReader(io.BytesIO(data), len(data))
+    byte, metadata = reader.byte(), None
+    if byte == Code.KEY_METADATA:
+        metadata, byte = Unknown(skip_key_metadata(reader)), reader.byte()
+    return Entry(database, args[1], expire_at, read_value(reader, byte, version_of(args[3])), metadata)

@@ -1,0 +1,78 @@
+"""Reads append-only files (AOF).
+
+    file       [an RDB file] | commands in RESP, and comments that begin with #
+    manifest   a line for each file of a directory: file NAME seq NUMBER type b, i or h
+
+Redis 7 has a base file (b), and incremental files (i) in their order. History files (h) are obsolete.
+"""
+
+import shlex
+from collections.abc import Iterator
+from typing import BinaryIO, Final
+
+from respraft.rdb.primitives import VALUE_BYTES_MAX, BadFile, BadValue
+
+LINE_BYTES_MAX: Final = 1024
+MANIFEST_BYTES_MAX: Final = 1 << 20
+
+_REPAIR: Final = "`redis-check-aof --fix` cuts off an incomplete end"
+
+
+def read_commands(file: BinaryIO, size: int) -> Iterator[list[bytes]]:
+    """Yield the commands from the position of a file on. Raises BadFile."""
+    at, multi_at = file.tell(), None
+    while line := file.readline(LINE_BYTES_MAX):
+        if not (line.startswith(b"#") and line.endswith(b"\n")):
+            try:
+                args = [_argument(file, size) for _ in range(_number(line, b"*", least=1))]
+            except BadValue as error:
+                raise BadFile(at, str(error)) from None
+            if len(args) == 1 and args[0].upper() in (b"MULTI", b"EXEC"):
+                multi_at = at if args[0].upper() == b"MULTI" else None
+            yield args
+        at = file.tell()
+    if multi_at is not None:
+        raise BadFile(multi_at, f"it ends in a transaction. {_REPAIR}")
+
+
+def files_of_manifest(text: bytes) -> list[str]:
+    """Return the names of the files, in the order in which Redis loads them. Raises BadValue."""
+    names: dict[str, list[str]] = {"b": [], "i": [], "h": []}
+    for number, line in enumerate(text.decode("utf-8", "surrogateescape").splitlines(), 1):
+        if not line.strip() or line.startswith("#"):
+            continue
+        try:
+            words = shlex.split(line)
+            fields = dict(zip(words[::2], words[1::2], strict=True))
+            names[fields["type"]].append(fields["file"])
+        except (ValueError, KeyError):
+            raise BadValue(f"line {number} of the manifest is damaged") from None
+        if "/" in fields["file"] or "\0" in fields["file"]:
+            raise BadValue(f"line {number} of the manifest names no file of its directory")
+    if len(names["b"]) > 1 or not names["b"] + names["i"] or len(text) > MANIFEST_BYTES_MAX:
+        raise BadValue("the manifest is damaged: it must name some files, and at most one base file")
+    return names["b"] + names["i"]
+
+
+def _argument(file: BinaryIO, size: int) -> bytes:
+    length = _number(file.readline(LINE_BYTES_MAX), b"$", least=0)
+    if length > VALUE_BYTES_MAX:
+        raise BadValue("an argument is too long")
+    if length > LINE_BYTES_MAX and length > size - file.tell():
+        raise _cut()
+    argument, end = file.read(length), file.read(2)
+    if end != b"\r\n":
+        raise _cut() if len(end) < 2 else BadValue("an argument has another length than it says")
+    return argument
+
+
+def _number(line: bytes, mark: bytes, *, least: int) -> int:
+    if line[:1] == mark and line[-2:] == b"\r\n" and line[1:-2].isdigit() and int(line[1:-2]) >= least:
+        return int(line[1:-2])
+    if line[:1] in (mark, b"") and not line.endswith(b"\n") and len(line) < LINE_BYTES_MAX:
+        raise _cut()
+    raise BadValue("it has bytes that are no command")
+
+
+def _cut() -> BadValue:
+    return BadValue(f"it ends too early, in a command. {_REPAIR}")

@@ -1,0 +1,82 @@
+"""What respraft cannot store: data of modules, and arrays. Each function skips one, and returns its name."""
+
+from string import ascii_lowercase, ascii_uppercase, digits
+from typing import Final
+
+from respraft.rdb.primitives import BadValue, Reader
+
+_LETTERS: Final = ascii_uppercase + ascii_lowercase + digits + "-_"
+"""The id of a module's type has a name of such letters, 6 bits each, and then a version."""
+
+_TYPE_NAMES: Final = {"vectorset": "vector set"}
+
+_END, _SIGNED, _UNSIGNED, _FLOAT, _DOUBLE, _STRING = range(6)
+"""Each part of a module's data begins with one of these."""
+
+_ARRAY_STRINGS: Final = (0, 3)
+_ARRAY_NUMBERS: Final = (1, 2)
+
+
+def module_type(reader: Reader) -> str:
+    """Read the id of a module's type, and return what to call its values."""
+    name = _name(reader.length() >> 10, 9)
+    return _TYPE_NAMES.get(name, f"value of the module type {name}")
+
+
+def skip_module_value(reader: Reader) -> str:
+    """Skip the value of a key."""
+    name = module_type(reader)
+    _skip_parts(reader)
+    return name
+
+
+def skip_module_data(reader: Reader) -> str | None:
+    """Skip data that belongs to no key, such as the definitions of search indexes. None: it is empty."""
+    name = _name(reader.length() >> 10, 9)
+    return f"data of the module type {name}" if _skip_parts(reader) > 1 else None  # One says when to load it.
+
+
+def skip_key_metadata(reader: Reader) -> str:
+    """Skip what modules have attached to the next key."""
+    names = set()
+    for _ in range(reader.count()):
+        names.add(_name(int.from_bytes(reader.take(4), "little") >> 8, 4))
+        _skip_parts(reader)
+    return f"key metadata of a module ({', '.join(sorted(names))})"
+
+
+def skip_array(reader: Reader) -> str:
+    """Skip an array: count | 0, or 1 and the next index to insert at | for each: index, type, element."""
+    count = reader.length()
+    if reader.length():
+        reader.length()
+    for _ in range(count):
+        reader.length()
+        kind = reader.length()
+        if kind in _ARRAY_STRINGS:
+            reader.skip_string()
+        elif kind in _ARRAY_NUMBERS:
+            reader.take(8)
+        else:
+            raise BadValue(f"an array has an element of the unknown type {kind}")
+    return "array"
+
+
+def _skip_parts(reader: Reader) -> int:
+    """Skip what a module has written. Return the number of parts."""
+    count = 0
+    while (kind := reader.length()) != _END:
+        count += 1
+        if kind in (_SIGNED, _UNSIGNED):
+            reader.length()
+        elif kind in (_FLOAT, _DOUBLE):
+            reader.take(4 if kind == _FLOAT else 8)
+        elif kind == _STRING:
+            reader.skip_string()
+        else:
+            raise BadValue("the data of a module is damaged")
+    return count
+
+
+def _name(bits: int, letters: int) -> str:
+    return "".join([_LETTERS[bits >> 6 * place & 63] for place in reversed(range(letters))])

@@ -1,0 +1,67 @@
+"""Large commands are divided without changing their effect, and expire times are postponed."""
+
+import pytest
+
+from respraft.migration.commands import TEXT_BYTES_MAX, Command, divided
+from respraft.migration.held_ttls import DELAY_MS, HeldTtls
+from respraft.rdb.file_reader import PART_ELEMENTS
+from respraft.resp.errors import ReplyError
+from tests.unit.commands.keyspace import NOON_MS, Keyspace
+
+NUMBERS = [b"%d" % number for number in range(PART_ELEMENTS + 2)]
+LONG = bytes(range(251)) * (TEXT_BYTES_MAX // 251 + 1)
+
+
+def as_bytes(command: Command) -> list[bytes]:
+    return [arg if isinstance(arg, bytes) else b"%d" % arg for arg in command]
+
+
+@pytest.mark.parametrize(
+    ("args", "look"),
+    [
+        ([b"lpush", b"k", *NUMBERS], "LRANGE k 0 -1"),
+        ([b"HSET", b"k", *NUMBERS], "HGETALL k"),
+        ([b"ZADD", b"k", b"gt", b"CH", *NUMBERS], "ZRANGE k 0 -1 WITHSCORES"),
+        ([b"MSET", *NUMBERS], "MGET 0 1000"),
+        ([b"SET", b"k", LONG, b"NX", b"PXAT", b"4000000000000"], "GET k"),
+        ([b"SETRANGE", b"k", b"3", LONG], "GET k"),
+    ],
+    ids=["list", "hash", "sorted set", "strings", "long string", "range"],
+)
+def test_the_parts_of_a_command_do_the_same(args: list[bytes], look: str) -> None:
+    whole, in_parts = Keyspace(), Keyspace()
+    whole.run(args)
+    parts = list(map(as_bytes, divided(args)))
+    assert len(parts) > 1 and max(len(arg) for part in parts for arg in part) <= TEXT_BYTES_MAX
+    assert not any(isinstance(in_parts.run(part), ReplyError) for part in parts)
+    assert (in_parts(look), in_parts("PEXPIRETIME k")) == (whole(look), whole("PEXPIRETIME k"))
+
+
+@pytest.mark.parametrize("idempotent", ["IDMP p i", "idmpauto p"])
+@pytest.mark.parametrize(("options", "length"), [("", 1), ("KEEPREF", 1), ("DELREF MAXLEN = 0", 0)])
+def test_an_entry_keeps_its_id_and_its_idempotent_id(idempotent: str, options: str, length: int) -> None:
+    keyspace = Keyspace()
+    keyspace.machine.use_level(3)
+    for part in divided(f"xadd k {idempotent} {options} {NOON_MS}-7 f v".encode().split()):
+        assert not isinstance(keyspace.run(as_bytes(part)), ReplyError)
+    assert (keyspace(f"XADD k {idempotent} * f v"), keyspace("XLEN k")) == (b"%d-7" % NOON_MS, length)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("set k PXAT pxat 7000", "set k PXAT PXAT {}"),
+        ("SET k v IFEQ pxat EXAT 7", "SET k v IFEQ pxat PXAT {}"),
+        ("SET k v KEEPTTL", "SET k v KEEPTTL"),
+        ("expireat k 7 GT", "PEXPIREAT k {} GT"),
+        ("MSETEX 1 pxat 5 PXAT 7000", "MSETEX 1 pxat 5 PXAT {}"),
+        ("HSETEX k FNX PXAT 7000 FIELDS 1 f v", "HSETEX k FNX PXAT {} FIELDS 1 f v"),
+        ("HSETEX k FIELDS 1 PXAT 5", "HSETEX k FIELDS 1 PXAT 5"),
+        ("RESTORE k 0 payload ABSTTL", "RESTORE k 0 payload ABSTTL"),
+        ("PEXPIREAT k 9223372036854775807", "PEXPIREAT k 9223372036854775807"),
+        ("RPUSH k a PXAT 5", "RPUSH k a PXAT 5"),
+    ],
+)
+def test_only_expire_times_are_postponed(line: str, expected: str) -> None:
+    later = HeldTtls().postponed([*line.encode().split()])
+    assert b" ".join(as_bytes(later)).decode() == expected.format(DELAY_MS + 7000)
