@@ -61,7 +61,36 @@ class _Released:
         """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
 
 
-class Compat(_Released):
+class _NewerRedis(_Released):
+    """The switches that bring what Redis and Valkey have added or changed since Redis 7.0."""
+
+    def __init__(self, level: int) -> None:
+        super().__init__(level)
+
+        # Level 3.
+
+        self.redis_7_4: Final = level >= 3
+        """The version, replies, errors and number formats are those of Redis 7.4, not of 7.0."""
+        self.stream_options: Final = level >= 3
+        """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
+        self.newer_payloads: Final = level >= 3
+        """RESTORE and FUNCTION RESTORE take the payloads of servers after Redis 7.0, and DUMP keeps the TTLs
+        of hash fields."""
+        self.set_conditions: Final = level >= 3
+        """SET has IFEQ, IFNE, IFDEQ and IFDNE."""
+        self.scans_names_only: Final = level >= 3
+        """HSCAN has NOVALUES, and ZSCAN has NOSCORES."""
+        self.more_bit_operators: Final = level >= 3
+        """BITOP has DIFF, DIFF1, ANDOR and ONE."""
+        self.aggregates_count: Final = level >= 3
+        """Unions and intersections of sorted sets have AGGREGATE COUNT."""
+        self.scripts_have_server: Final = level >= 3
+        """In scripts and functions, `server` is another name of `redis`."""
+        self.scripts_call_info: Final = level >= 3
+        """Scripts can call INFO server (`engine/script_info.py`)."""
+
+
+class Compat(_NewerRedis):
     """The switches of one feature level. Get one from `at_level`."""
 
     def __init__(self, level: int) -> None:
@@ -110,27 +139,10 @@ class Compat(_Released):
         """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
         self.reports_health: Final = level >= 3
         """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
-        self.stream_options: Final = level >= 3
-        """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
         self.passes_empty_nodes: Final = level >= 3
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
-        self.newer_payloads: Final = level >= 3
-        """RESTORE and FUNCTION RESTORE take the payloads of servers after Redis 7.0, and DUMP keeps the TTLs
-        of hash fields."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
-        self.set_conditions: Final = level >= 3
-        """SET has IFEQ, IFNE, IFDEQ and IFDNE."""
-        self.scans_names_only: Final = level >= 3
-        """HSCAN has NOVALUES, and ZSCAN has NOSCORES."""
-        self.more_bit_operators: Final = level >= 3
-        """BITOP has DIFF, DIFF1, ANDOR and ONE."""
-        self.aggregates_count: Final = level >= 3
-        """Unions and intersections of sorted sets have AGGREGATE COUNT."""
-        self.scripts_have_server: Final = level >= 3
-        """In scripts and functions, `server` is another name of `redis`."""
-        self.scripts_call_info: Final = level >= 3
-        """Scripts can call INFO server (`engine/script_info.py`)."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

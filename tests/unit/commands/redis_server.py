@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import TracebackType
-from typing import Self, TypeAlias
+from typing import Final, Self, TypeAlias
 
 import hiredis
 import pytest
@@ -15,17 +15,21 @@ import pytest
 KeyEvent: TypeAlias = tuple[int, str, bytes]
 """Database, event and key."""
 
-VERSION = "7.0."
-"""The line of Redis whose replies are the reference."""
+REFERENCE: Final = "redis-server-7.4"
+"""The program whose replies respraft must give."""
+FROZEN: Final = "redis-server"
+"""The same for the feature levels below 3."""
+
+VERSIONS: Final = {REFERENCE: "7.4.", FROZEN: "7.0."}
 
 
 @contextmanager
-def reference() -> "Iterator[RedisServer]":
-    """Start a redis-server of this line, or skip the test."""
+def reference(program: str = FROZEN) -> "Iterator[RedisServer]":
+    """Start one of these programs. Skip the test if it has another version."""
     # Not tmp_path: a socket's path may have 107 bytes.
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as server:
-        if not server.version().startswith(VERSION):
-            pytest.skip(f"compares with Redis {VERSION}x, found {server.version()}")
+    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory), program) as server:
+        if not server.version().startswith(VERSIONS[program]):
+            pytest.skip(f"compares with Redis {VERSIONS[program]}x, found {server.version()}")
         yield server
 
 
