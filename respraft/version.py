@@ -8,10 +8,6 @@ from typing import Any, Final
 
 VERSION: Final = "0.3.0"
 
-REDIS_VERSION: Final = "7.0.15"
-"""The server behaves like this version of Redis. Clients use it to decide which features they can use.
-Scripts see it too, so a change needs a switch in `compat.py`."""
-
 _SIGNS_OF_A_PROFILE: Final = ("--enable-optimizations", "-fprofile-use", "-fprofile-instr-use")
 """The option of Python's `configure`, and the flags of gcc and clang that it leads to."""
 

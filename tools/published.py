@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 from typing import Any, Final
 
-from tests.unit.commands.redis_server import VERSION, RedisServer
+from tests.unit.commands.redis_server import VERSIONS, RedisServer
 
 OF_REDIS_8: Final = {
     "delex": ("Delete a key, or a string that has or lacks a value or a digest", "O(N) for N bytes"),
@@ -96,8 +96,8 @@ def _without_texts(docs: dict[str, Any]) -> dict[str, Any]:
 def _ask(program: str) -> dict[str, Any]:
     """Return everything that a server says of its commands, by full name."""
     with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory), program) as server:
-        if program == "redis-server" and not server.version().startswith(VERSION):
-            raise RuntimeError(f"redis-server has version {server.version()}; {VERSION}x is needed")
+        if not server.version().startswith(VERSIONS.get(program, "")):
+            raise RuntimeError(f"{program} has version {server.version()}; {VERSIONS[program]}x is needed")
         server.run([b"HELLO", b"3"])
         commands: dict[str, Any] = {}
         for row in _decode(server.run([b"COMMAND"])):

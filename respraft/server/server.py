@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from respraft.compat import Compat
 from respraft.config import OFF, Config, parse_address
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
@@ -264,6 +265,11 @@ class Server:
         if self._listener is not None:
             self._listener.close()
         self.clients.abort()
+
+    @property
+    def compat(self) -> Compat:
+        """The switches of the cluster's feature level, as far as this node has applied the log."""
+        return self.replica.compat
 
     def settings(self) -> Mapping[str, int]:
         """Return the replicated settings. Empty without a keyspace."""

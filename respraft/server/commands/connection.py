@@ -27,7 +27,6 @@ from respraft.server.commands.client import check_printable
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
 from respraft.server.runtime.deferred import Deferred
-from respraft.version import REDIS_VERSION
 
 _RESET: Final = SimpleString("RESET")
 
@@ -80,7 +79,7 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     client.name = name
     return {
         b"server": b"redis",
-        b"version": REDIS_VERSION.encode("ascii"),
+        b"version": server.compat.redis_version.encode("ascii"),
         b"proto": protocol,
         b"id": client.id,
         b"mode": b"standalone",

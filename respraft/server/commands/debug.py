@@ -44,9 +44,9 @@ def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("LOLWUT", arity=-1, flags=READONLY | FAST, kind=Kind.LOCAL, differs=True)
-def lolwut(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def lolwut(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Show one fixed picture and the version."""
-    text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {version.REDIS_VERSION}\n"
+    text = f"{_PICTURE}\nrespraft {version.VERSION}. Redis ver. {server.compat.redis_version}\n"
     return Verbatim("txt", text.encode())
 
 

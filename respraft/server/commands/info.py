@@ -58,7 +58,7 @@ def _section(title: str, fields: Fields) -> str:
 def _server(server: ServerView) -> Fields:
     uptime_s = int(server.stats.uptime_s())
     return {
-        "redis_version": version.REDIS_VERSION,
+        "redis_version": server.compat.redis_version,
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_mode": "standalone",

@@ -7,6 +7,7 @@ implemented by packages above this one.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
+from respraft.compat import Compat
 from respraft.config import Config
 from respraft.engine.acl import User
 from respraft.engine.definition import Args
@@ -194,6 +195,11 @@ class ServerView(Protocol):
     @property
     def clients(self) -> Iterable[ClientView]:
         """All connections, by id. The caller may close some while it iterates."""
+        ...
+
+    @property
+    def compat(self) -> Compat:
+        """The switches of the cluster's feature level, as far as this node has applied the log."""
         ...
 
     @property

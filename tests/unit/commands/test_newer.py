@@ -91,7 +91,7 @@ def test_info_in_a_script_is_the_same_in_reads_and_writes_and_after_a_restart() 
     keyspace = filled()
     text = in_script(keyspace, "INFO server")
     assert isinstance(text, bytes)
-    assert text.startswith(b"# Server\r\nredis_version:7.0.15\r\n")
+    assert text.startswith(b"# Server\r\nredis_version:7.4.7\r\n")
     assert re.search(rb"\r\nrun_id:[0-9a-f]{40}\r\n", text)
     keyspace.restart()
     keyspace.now_ms += 5000

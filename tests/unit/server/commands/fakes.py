@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
+from respraft.compat import CURRENT
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.acl import User
 from respraft.engine.command_stats import Meter
@@ -300,6 +301,7 @@ class FakeServer:
     """One node with the clients 1, 2 and 3. Commands come from client 1 unless a test says otherwise."""
 
     now_ms = 90_500.0
+    compat = CURRENT
 
     def __init__(
         self,
