@@ -79,7 +79,7 @@ sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" rep
 differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
 	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
 
-redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
+redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis 7.4 or 8.0. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
 	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)
 
 mutations: $(INSTALLED_TEST) ## Check that the simulator finds bugs that are put into the code; takes minutes

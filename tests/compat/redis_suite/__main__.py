@@ -1,7 +1,8 @@
 """Run the test suite of Redis against a cluster, and compare the failures with a list: `make redis-suite`.
 
-The suite comes from the source package of Redis, which `apt-get source` fetches, or from a directory that
-you name. `differences.toml` has the tests that fail because respraft is meant to differ, with the reasons.
+Name a directory with the sources of Redis 7.4 or 8.0. `differences.toml` has the tests that fail because
+respraft is meant to differ, with the reasons. A test counts only if Redis 7.4 passes it: a file with other
+failures runs against `redis-server-7.4`, too, if that is installed.
 The exit code is 1 if another test fails, or if a test of the list passes.
 """
 
@@ -9,6 +10,7 @@ import argparse
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -18,11 +20,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from tests.integration.cluster import PATIENT, REPOSITORY, Cluster
+from tests.integration.cluster import PATIENT, Cluster
+from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
+from tests.unit.commands.redis_server import REFERENCE
 
-FETCHED: Final = REPOSITORY / "build" / "redis-suite"
-"""Where the source package is kept for the next run."""
+NO_SOURCES: Final = """\
+The suite is part of the sources of Redis 7.4 or 8.0. Get them in one of these ways:
+  curl -L https://download.redis.io/releases/redis-7.4.7.tar.gz | tar xz
+  apt-get source redis    (on Debian 13, which has Redis 8.0)
+Nothing needs to be compiled. Then run: make redis-suite REDIS_SOURCE=directory"""
 
 PROGRAMS: Final = ("redis-cli", "redis-benchmark")
 """Programs of Redis that the suite calls."""
@@ -70,33 +77,55 @@ class Difference:
 def main() -> int:
     """Return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.compat.redis_suite", description=__doc__)
-    parser.add_argument("--source", type=Path, help="directory with the sources of Redis 7.0")
+    parser.add_argument("--source", type=Path, help="directory with the sources of Redis 7.4 or 8.0")
     parser.add_argument("--nodes", type=int, default=1, help="of the cluster (default: 1, which is quicker)")
     parser.add_argument("--only", action="append", help="run only this file, e.g. unit/type/hash")
+    parser.add_argument("--baseline", action="store_true", help=f"test {REFERENCE} instead of respraft")
+    parser.add_argument("--log", type=Path, help="append all that the suite prints to this file")
     options = parser.parse_args()
+    if options.source is None or not (options.source / "tests" / "test_helper.tcl").exists():
+        sys.exit(NO_SOURCES)
     differences = read_differences(Path(__file__).with_name("differences.toml"))
-    source = options.source or fetched()
     with tempfile.TemporaryDirectory() as directory:
-        suite = copied(source, Path(directory))
+        suite = copied(options.source, Path(directory))
         units = options.only or listed(suite)
+        if options.baseline:
+            return report({unit: run_reference(suite, unit, options.log) for unit in units}, [])
         with Cluster(Path(directory) / "cluster", nodes=options.nodes, settings=PATIENT) as cluster:
-            port = cluster.start().nodes[1].client_port
-            results = {unit: run(suite, unit, port, differences) for unit in units}
+            port = cluster.start().wait_for_features().nodes[1].client_port
+            results = {unit: run(suite, unit, port, differences, options.log) for unit in units}
+        if shutil.which(REFERENCE):
+            drop_failures_of_reference(suite, results, differences)
     return report(results, differences)
 
 
-def fetched() -> Path:
-    """Return the source package of Redis. Fetch it if it is not there."""
-    FETCHED.mkdir(parents=True, exist_ok=True)
-    if not list(FETCHED.glob("redis-7.0.*/runtest")):
-        subprocess.run(["apt-get", "source", "redis"], cwd=FETCHED, check=False)
-    found = sorted(FETCHED.glob("redis-7.0.*/runtest"))
-    if not found:
-        sys.exit(
-            "There are no sources of Redis 7.0. apt-get needs a line with deb-src for them. Or unpack them "
-            "yourself, and run: make redis-suite REDIS_SOURCE=directory"
-        )
-    return found[-1].parent
+def drop_failures_of_reference(
+    suite: Path, results: dict[str, Result], differences: Iterable[Difference]
+) -> None:
+    """Forget the failed tests that Redis 7.4 does not pass either, such as those of newer commands."""
+    expected = {name for difference in differences for name in difference.tests}
+    for unit, result in results.items():
+        if any(f"{unit}: {name}" not in expected for name in result.failed):
+            print(f"with {REFERENCE}, ", end="")
+            for name in run_reference(suite, unit, None).failed:
+                result.failed.pop(name, None)
+
+
+def run_reference(suite: Path, unit: str, log: Path | None) -> Result:
+    """Run one file of tests against a new Redis 7.4."""
+    port = free_base(range(1))
+    command = [REFERENCE, "--bind", LOOPBACK, "--port", str(port), "--save", "", "--dir", str(suite)]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            eventually(lambda: _listens(port), what=f"{REFERENCE} listens")
+            return run(suite, unit, port, [], log)
+        finally:
+            process.kill()
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((LOOPBACK, port)) == 0
 
 
 def copied(source: Path, directory: Path) -> Path:
@@ -119,7 +148,7 @@ def listed(suite: Path) -> list[str]:
     return [name for name in names if name.startswith("unit/")]
 
 
-def run(suite: Path, unit: str, port: int, differences: Iterable[Difference]) -> Result:
+def run(suite: Path, unit: str, port: int, differences: Iterable[Difference], log: Path | None) -> Result:
     """Run one file of tests."""
     skipped = [
         name.removeprefix(f"{unit}: ")
@@ -137,6 +166,9 @@ def run(suite: Path, unit: str, port: int, differences: Iterable[Difference]) ->
     output = subprocess.run(
         command, cwd=suite, env=environment, capture_output=True, text=True, errors="replace"
     )
+    if log is not None:
+        with log.open("a", encoding="utf-8") as file:
+            file.write(output.stdout)
     result = parse(unit, output.stdout)
     print(f"{unit}: {len(result.passed)} passed, {len(result.failed)} failed", flush=True)
     return result
