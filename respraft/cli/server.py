@@ -33,7 +33,7 @@ from respraft.lua.arithmetic import fingerprint
 from respraft.monitoring.collector import Collector
 from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
-from respraft.node.fatal import start_status, storage_advice
+from respraft.node.fatal import on_loop_error, start_status, storage_advice
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import not_usable
 from respraft.server.cluster import join
@@ -141,6 +141,7 @@ async def _run(
     events: EventLog,
 ) -> int:
     loop = asyncio.get_running_loop()
+    loop.set_exception_handler(on_loop_error)
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)

@@ -1,10 +1,11 @@
 """Ends the process after an error from which the node cannot continue, and logs what the operator can do."""
 
+import asyncio
 import errno
 import logging
 import os
 import sys
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from respraft.config.open_files import REMEDY, shares
 from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STORAGE_FAILED, EXIT_WRONG
@@ -41,6 +42,18 @@ def die_of_log() -> NoReturn:
 def die_of_state() -> NoReturn:
     """End the process after a failed flush of the state."""
     die(EXIT_STORAGE_FAILED, "flushing the state failed. The node stops")
+
+
+def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Handle what no callback or task has caught. A storage error ends the process, whoever meets it."""
+    error = context.get("exception")
+    if not isinstance(error, StorageFailed):
+        loop.default_exception_handler(context)
+        return
+    try:
+        raise error
+    except StorageFailed:
+        die_of_state()
 
 
 def start_status(error: StorageFailed) -> int:

@@ -87,8 +87,8 @@ class LogStore(LogReader, Protocol):
     threads call the reading methods during a write. They do not ask for entries that the write replaces or
     removes.
 
-    Errors: a method that cannot read or write raises StorageFailed. From then on every method raises
-    StorageFailed, because nobody knows what is on disk.
+    Errors: a method that cannot read or write raises StorageFailed. From then on every method but `status`
+    raises StorageFailed, because nobody knows what is on disk.
     """
 
     def append(

@@ -281,11 +281,8 @@ class RocksLog(LogStore):
         return self._identity
 
     def status(self) -> LogStatus:
-        self._check_usable()
-        size_bytes = sum(
-            self._database.property_int_value(name) or 0
-            for name in ("rocksdb.total-sst-files-size", "rocksdb.cur-size-all-mem-tables")
-        )
+        sizes = () if self._closed else ("rocksdb.total-sst-files-size", "rocksdb.cur-size-all-mem-tables")
+        size_bytes = sum(self._database.property_int_value(name) or 0 for name in sizes)
         now_ns, began_ns = time.perf_counter_ns(), self._write_began_ns
         usual = usual_ns(
             self._fsync_ns_recent,

@@ -49,13 +49,15 @@ try:
 except StorageFailed as failure:
     assert "File too large" in str(failure), failure
 resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
-for call in (log.last_index, log.hard_state, log.status, lambda: log.append(HardState(1, NODE, 0), [])):
+for call in (log.last_index, log.hard_state, lambda: log.append(HardState(1, NODE, 0), [])):
     try:
         call()
     except StorageFailed:
         continue
     raise SystemExit("a failed log still works")
+assert log.status().fsync_count >= index, "timers and clients may ask until the process has ended"
 log.close()
+assert log.status().size_bytes == 0
 print(index)
 """
 
