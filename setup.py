@@ -112,6 +112,7 @@ MODULES: Final = (
     "respraft/replica/reads.py",
     "respraft/replica/replica.py",
     "respraft/replica/snapshots.py",
+    "respraft/resp/doubles.py",
     "respraft/resp/replies.py",
     "respraft/resp/requests.py",
     "respraft/server/clients/blocking.py",
