@@ -186,6 +186,9 @@ async def _start(
     page = page_of(server)
     with _naming("client.listen", config.client.listen):
         await server.listen(config.client.listen)
+    if config.client.sentinel_listen:
+        with _naming("client.sentinel_listen", config.client.sentinel_listen):
+            await server.listen(config.client.sentinel_listen, as_sentinel=True)
     http = HttpServer(
         live=lambda: (True, "alive"),
         ready=lambda: readiness(node.replica),

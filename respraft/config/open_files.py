@@ -61,6 +61,8 @@ class Shares:
         ports = [each for each in (config.client, config.peer, config.http) if each.listen != NO_ADDRESS]
         reserved = OTHER_FILES + FILES_PER_MEMBER * len(config.cluster.members) + self.state + self.log
         reserved += REFUSED_MAX + self.strangers * (len(ports) - 1)
+        if config.client.sentinel_listen != NO_ADDRESS:  # Its connections count as clients.
+            ports.append(config.client)
         return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)
 
     def _part(self, divisor: int, least: int, most: int) -> int:

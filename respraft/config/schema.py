@@ -67,6 +67,10 @@ _SECRET_CHARACTERS_MIN: Final = 16
 """An attacker who has recorded a handshake can test guesses without contacting a node. So a short secret can
 be found."""
 
+MASTER: Final = "master"
+REPLICA: Final = "replica"
+"""The values of `client.follower_role`."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
@@ -118,6 +122,18 @@ class ClientConfig:
     """Address that this node tells clients and other nodes, if it is not `listen`: with network address
     translation, or if `listen` is 0.0.0.0. Only RAFT.CLUSTER INIT and JOIN use it. Members that are listed in
     `cluster.members` have their addresses there."""
+
+    sentinel_listen: str = NO_ADDRESS
+    """Address of a second port, host:port, on which this node is only a Redis Sentinel. Some drivers insist
+    on that; most accept `listen` as their sentinel. It has the same users and TLS. "": no such port."""
+
+    cluster_replies: bool = True
+    """Describe the nodes in CLUSTER SLOTS, NODES and the like. With false, these commands fail as in a
+    standalone Redis, so that no driver chooses Cluster mode by itself."""
+
+    follower_role: str = MASTER
+    """What a follower calls itself in ROLE, INFO and HELLO: "master" or "replica". It takes writes in both
+    cases. "replica" is for drivers that want exactly one master, or that look for a replica to read from."""
 
     requirepass: str = secret()
     """Password that clients must send with AUTH or HELLO, as in Redis. The user is `default`. All nodes of a
@@ -179,10 +195,10 @@ class ClientConfig:
     cannot know whether the command is executed. The value must be at least `park_ms`. Otherwise clients would
     get TIMEOUT instead of CLUSTERDOWN, which says that the command was not executed."""
 
-    max_stale_ms: int = limit(5000, 10, _DAY_MS)
+    max_stale_ms: int = limit(5000, 0, _DAY_MS)
     """Maximum staleness of the reads of a connection after READONLY. Such reads do not ask the leader, so
     they work even if there is none. If the node's data is older, they wait like other reads. READONLY has no
-    effect on a leader, nor on a connection that was open while its node led.
+    effect on a leader, nor on a connection that was open while its node led. 0: it never has an effect.
     """
 
     bulk_bytes_max: int = limit(64 * MIB, 1, 64 * MIB)
@@ -244,6 +260,12 @@ class ClientConfig:
             check_address("client.advertise", self.advertise)
         if self.listen != NO_ADDRESS:
             check_address("client.listen", self.listen)
+        if self.sentinel_listen != NO_ADDRESS:
+            check_address("client.sentinel_listen", self.sentinel_listen)
+        if self.follower_role not in (MASTER, REPLICA):
+            raise ConfigError(
+                f'client.follower_role is {self.follower_role!r}; it must be "{MASTER}" or "{REPLICA}"'
+            )
         if not set(self.notify_keyspace_events) <= set(KEY_EVENT_LETTERS):
             raise ConfigError(
                 f"client.notify_keyspace_events is {self.notify_keyspace_events!r}; it must consist of the "
@@ -625,10 +647,19 @@ class Config:
     warnings: tuple[str, ...] = field(default=(), compare=False)
     """Warnings about keys in the file that only an earlier release uses."""
 
+    @property
+    def listeners(self) -> dict[str, str]:
+        """The addresses on which the node listens, by their keys."""
+        addresses = {
+            "client.listen": self.client.listen,
+            "client.sentinel_listen": self.client.sentinel_listen,
+            "peer.listen": self.peer.listen,
+            "http.listen": self.http.listen,
+        }
+        return {key: address for key, address in addresses.items() if address != NO_ADDRESS}
+
     def __post_init__(self) -> None:
-        listeners = {"client.listen": self.client.listen, "peer.listen": self.peer.listen}
-        listeners["http.listen"] = self.http.listen
-        check_distinct(", ".join(listeners), "address", listeners.values())
+        check_distinct(", ".join(self.listeners), "address", self.listeners.values())
         member_ids = [member.id for member in self.cluster.members]
         if member_ids and not self.node.id:
             raise ConfigError("node.id is missing; it says which of cluster.members this node is")

@@ -4,7 +4,7 @@ import errno
 import os
 from pathlib import Path
 
-from respraft.config import NO_ADDRESS, Config, ConfigError, is_exposed, parse_address
+from respraft.config import Config, ConfigError, is_exposed, parse_address
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Certificates
@@ -32,16 +32,13 @@ def check_data_dir(config: Config) -> None:
 
 def check_listeners(config: Config) -> None:
     """Raise ConfigError if the node cannot listen on one of its addresses."""
-    listeners = (("client", config.client.listen), ("peer", config.peer.listen), ("http", config.http.listen))
-    for section, address in listeners:
-        if address == NO_ADDRESS:
-            continue
+    for key, address in config.listeners.items():
         host, port = parse_address(address)
         try:
             for trial in bound_sockets(RESOLVER.resolve_at_start(host), port):
                 trial.close()
         except OSError as error:
-            text = not_usable(f"{section}.listen", address, error)
+            text = not_usable(key, address, error)
             raise ConfigError(f"{text}. Nothing was changed") from error
 
 

@@ -39,6 +39,7 @@ from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
+from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.wait_replicas import ReplicaWaits, guaranteed_replicas
 from respraft.server.commands.client import describe, run_for_peer
 from respraft.server.commands.sentinel import SwitchMasterEvents
@@ -58,7 +59,7 @@ from respraft.server.stats.monitor import Monitors
 from respraft.server.stats.stats import Stats
 
 TICK_S: Final = 1.0
-"""How often to update the rates, close idle clients and repeat the commit hints."""
+"""How often to update the rates, close idle clients and repeat what peers are told."""
 
 NEEDS_TLS: Final = b"-ERR this port needs TLS. With redis-cli, use --tls\r\n"
 
@@ -94,7 +95,7 @@ class Server:
         self._keyspace = keyspace
         self._driver = node.driver
         self._loop = loop = asyncio.get_running_loop()
-        self._listener: Listener | None = None
+        self._listeners: list[Listener] = []
         self.limited_log = LimitedLog(time.monotonic, logging.getLogger("respraft.clients"))
         self.scheduler = Scheduler(loop.call_soon)
         self.long_work = LongWork(self.scheduler)
@@ -203,6 +204,10 @@ class Server:
             other_leader=lambda: NOBODY if self.replica.leading.active else self.replica.leader,
             report_commit=self._report_commit,
         )
+        self.sentinel_ports = SentinelPorts(
+            self.config.client.sentinel_listen, bus.sender(Topic.SENTINEL_PORTS)
+        )
+        bus.receive(Topic.SENTINEL_PORTS, self.sentinel_ports)
         bus.receive(Topic.APPLIED_INDEX, self.replica_waits)
         bus.receive(Topic.FANOUT, self.fanout)
         bus.receive(Topic.COMMIT_HINTS, self._commit_hints)
@@ -235,8 +240,8 @@ class Server:
 
     # -- Start, stop and configuration ---------------------------------------------------------------
 
-    async def listen(self, address: str) -> None:
-        """Accept clients at `address`. Raises OSError."""
+    async def listen(self, address: str, *, as_sentinel: bool = False) -> None:
+        """Accept clients at `address`, perhaps only with the commands of a sentinel. Raises OSError."""
         tls, certificates = None, self.node.certificates
         if certificates is not None and self.config.client.tls != OFF:
             tls = Incoming(
@@ -247,13 +252,14 @@ class Server:
                 unused=self.clients.room,
             )
         host, port = parse_address(address)
-        self._listener = await Listener.open(self.clients.accept, host, port, tls=tls, handles=HANDLES)
+        accept = self.clients.accept_as_sentinel if as_sentinel else self.clients.accept
+        self._listeners.append(await Listener.open(accept, host, port, tls=tls, handles=HANDLES))
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and wait up to `seconds` until the commands in flight are answered."""
         await self.cluster.close()
-        if self._listener is not None:
-            self._listener.close()
+        for listener in self._listeners:
+            listener.close()
         self.pause.end()  # First, because the commands that it held may block.
         self.blocked.close()
         self.replica_waits.close()
@@ -262,8 +268,8 @@ class Server:
 
     def abort(self) -> None:
         """Accept no more clients, and close all connections at once."""
-        if self._listener is not None:
-            self._listener.close()
+        for listener in self._listeners:
+            listener.close()
         self.clients.abort()
 
     @property
@@ -293,7 +299,9 @@ class Server:
         """Give a client's group to the node."""
         # Cluster clients send READONLY to every node, and take the leader's replies for the newest data. No
         # MOVED tells them when their node stops leading.
-        if group.stale and not self.replica.follows_since(group.client.created_ms):
+        if group.stale and not (
+            self.config.client.max_stale_ms and self.replica.follows_since(group.client.created_ms)
+        ):
             group.stale = False
         refusal = self._driver.submit(group)
         if refusal is None:
@@ -345,6 +353,7 @@ class Server:
         self.accounts.report_unreadable()
         self.clients.close_idle()
         self._commit_hints.tick()
+        self.sentinel_ports.tick()
         if self.replica.health.refuses_reads:  # This node applies no push that would wake them.
             self.blocked.unblock_all(refusal_error(Refusal.STALLED))
 

@@ -79,6 +79,14 @@ def stale_reads(cluster: Cluster, node_id: int, client: redis.Redis) -> int:
     return total() - before
 
 
+def test_readonly_can_be_turned_off(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(settings={"client": {"max_stale_ms": 0}, **STEADY}).start()
+    follower = cluster.followers()[0]
+    with cluster.client(follower, single_connection_client=True) as client:
+        assert client.execute_command("READONLY")
+        assert stale_reads(cluster, follower, client) == 0
+
+
 def test_readonly_has_no_effect_on_a_connection_whose_node_has_led(steady_cluster: Cluster) -> None:
     cluster = steady_cluster
     first, (second, third) = cluster.leader(), cluster.followers()

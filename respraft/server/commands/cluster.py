@@ -10,7 +10,7 @@ A replica whose disk hangs is left out, and so is one that is silent or has wron
 import hashlib
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from respraft.commands.cluster import SLOTS
 from respraft.config import parse_address
@@ -21,6 +21,8 @@ from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.server.stats.status import MemberStatus, NodeStatus
+
+Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]
 
 _HELP: Final = (
     "COUNTKEYSINSLOT <slot>",
@@ -84,7 +86,20 @@ def with_certain_leader(function: Callable[[ServerView, ClientView, Args], Reply
     return ask
 
 
+def _if_enabled(function: Local) -> Local:
+    """Refuse a command without `client.cluster_replies`. Drivers know Redis's text."""
+
+    @wraps(function)
+    def checked(server: ServerView, client: ClientView, args: Args) -> LocalReply:
+        if not server.config.client.cluster_replies:
+            raise ReplyError("ERR", "This instance has cluster support disabled")
+        return function(server, client, args)
+
+    return checked
+
+
 @command("CLUSTER|SLOTS", arity=2, flags=STALE, differs=True)
+@_if_enabled
 @with_certain_leader
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return one range of all slots, with the leader as its master and the other nodes as replicas."""
@@ -99,6 +114,7 @@ def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CLUSTER|SHARDS", arity=2, flags=STALE, differs=True)
+@_if_enabled
 @with_certain_leader
 def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return one shard of all slots, with the leader as its master and the other nodes as replicas."""
@@ -107,6 +123,7 @@ def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CLUSTER|NODES", arity=2, flags=STALE, differs=True)
+@_if_enabled
 def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """List the members. The leader is the master of all slots, and the epoch is the Raft term."""
     status = server.stats.raft_status()
@@ -120,6 +137,7 @@ def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 @command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE, differs=True)
 @command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE, differs=True)
+@_if_enabled
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """List the other members, given the id of the leader."""
     status = server.stats.raft_status()
@@ -132,6 +150,7 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("CLUSTER|INFO", arity=2, flags=STALE, differs=True)
+@_if_enabled
 def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return `cluster_state:ok` while this node knows a leader. The epoch is the Raft term."""
     status = server.stats.raft_status()
@@ -154,6 +173,7 @@ def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CLUSTER|MYID", arity=2, flags=STALE, differs=True)
+@_if_enabled
 def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return 40 hex digits that are derived from the cluster id and the node id."""
     status = server.stats.raft_status()
@@ -161,12 +181,14 @@ def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CLUSTER|MYSHARDID", arity=2, flags=LOADING | STALE, differs=True)
+@_if_enabled
 def myshardid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return 40 hex digits that are derived from the cluster id. All nodes are in this one shard."""
     return node_name(server.stats.raft_status().cluster_id, NOBODY)
 
 
 @command("CLUSTER|LINKS", arity=2, flags=STALE, differs=True)
+@_if_enabled
 def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """List the connected members. Times and buffer sizes are 0."""
     status = server.stats.raft_status()

@@ -24,6 +24,7 @@ from respraft.resp.errors import (
 )
 from respraft.resp.replies import OK, RESP2, RESP3, Reply, SimpleString
 from respraft.server.commands.client import check_printable
+from respraft.server.commands.replication import is_replica
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.pubsub.subscriptions import NAMES_AT_ONCE, STEPS_TO_END
 from respraft.server.runtime.deferred import Deferred
@@ -50,7 +51,7 @@ def auth(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
 
 @command("HELLO", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, differs=True)
 def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
-    """Choose the protocol, log in and set the name. Every node replies as a standalone master."""
+    """Choose the protocol, log in and set the name. The mode is `standalone`; the role is as in ROLE."""
     protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
     name = client.name
     user, authenticated = client.user, client.authenticated
@@ -82,8 +83,7 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
         b"version": server.compat.redis_version.encode("ascii"),
         b"proto": protocol,
         b"id": client.id,
-        b"mode": b"standalone",
-        b"role": b"master",  # Every node takes writes.
+        **_mode_and_role(server, client),
         b"modules": [],
     }
 
@@ -170,6 +170,12 @@ def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
     """Stream the commands of this node's clients. Those that a script calls follow its pipeline."""
     server.monitors.add(client)
     return OK
+
+
+def _mode_and_role(server: ServerView, client: ClientView) -> dict[bytes, Reply]:
+    if client.at_sentinel:
+        return {b"mode": b"sentinel"}
+    return {b"mode": b"standalone", b"role": b"replica" if is_replica(server) else b"master"}
 
 
 def _hello_protocol(text: bytes) -> int:

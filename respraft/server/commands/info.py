@@ -20,6 +20,7 @@ from respraft.config.memory import resident_bytes
 from respraft.engine.definition import LOADING, STALE, command
 from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.resp.replies import Reply, Verbatim
+from respraft.server.commands import replication, sentinel
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes
 from respraft.server.stats.status import MemberStatus, NodeState
@@ -35,12 +36,14 @@ _UNIT: Final = 1024
 
 
 @command("INFO", arity=-1, flags=LOADING | STALE, differs=True)
-def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
-    """Describe this node, which always has the role `master`. The section `raft` has its Raft state."""
+def info(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
+    """Describe this node. Its role is that of ROLE. The section `raft` has its Raft state."""
     wanted = {arg.lower() for arg in args[1:]}
     everything = not wanted or not wanted.isdisjoint(_ALL)
     details = not wanted.isdisjoint((b"all", b"everything"))
     sections = [*_SECTIONS, ("Reports", _reports)] if b"reports" in wanted else _SECTIONS
+    if client.at_sentinel:
+        sections = _SECTIONS_OF_SENTINEL
     return Verbatim(
         "txt",
         "\r\n".join(
@@ -78,6 +81,11 @@ def _server(server: ServerView) -> Fields:
         "executable": sys.executable,
         "io_threads_active": 0,
     }
+
+
+def _sentinel_server(server: ServerView) -> Fields:
+    port = parse_address(server.config.client.sentinel_listen)[1]
+    return {**_server(server), "redis_mode": "sentinel", "tcp_port": port}
 
 
 def _clients(server: ServerView) -> Fields:
@@ -254,10 +262,8 @@ def _stats(server: ServerView) -> Fields:
 
 
 def _replication(server: ServerView) -> Fields:
-    # Every node takes writes, so clients must see each node as a master without replicas.
     return {
-        "role": "master",
-        "connected_slaves": 0,
+        **replication.info_fields(server),
         "master_failover_state": "no-failover",
         "master_replid": server.stats.run_id,
         "master_replid2": "0" * 40,
@@ -424,4 +430,12 @@ _SECTIONS: Final[tuple[tuple[str, Callable[[ServerView], Fields]], ...]] = (
     ("Cluster", _cluster),
     ("Keyspace", _keyspace),
     ("Raft", _raft),
+)
+
+_SECTIONS_OF_SENTINEL: Final[tuple[tuple[str, Callable[[ServerView], Fields]], ...]] = (
+    ("Server", _sentinel_server),
+    ("Clients", _clients),
+    ("Stats", _stats),
+    ("CPU", _cpu),
+    ("Sentinel", sentinel.info_fields),
 )

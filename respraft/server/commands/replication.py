@@ -1,9 +1,11 @@
 """ROLE, REPLICAOF, SLAVEOF, WAIT and WAITAOF.
 
-Each node takes writes. So clients see each node as a master without replicas, and no node can be made a
-replica. For WAIT, the other nodes count as replicas (`server/cluster/wait_replicas.py`).
+Each node takes writes. So clients see each node as a master, and the other nodes as its replicas: ROLE and
+INFO list those that WAIT can count (`server/cluster/wait_replicas.py`). With `client.follower_role`, only the
+leader is a master. No node can be made a replica.
 """
 
+from respraft.config import REPLICA, parse_address
 from respraft.engine.definition import (
     ADMIN,
     BLOCKING,
@@ -16,19 +18,82 @@ from respraft.engine.definition import (
     command,
 )
 from respraft.engine.numbers import INT64_MAX, parse_int64, parse_int64_within
+from respraft.raft.ready import Role
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.client import parse_timeout
+from respraft.server.commands.sentinel import names_of
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.stats.status import NodeState, NodeStatus
 
 _REPLICAOF_FLAGS = ADMIN | NO_SCRIPT | STALE | NO_ASYNC_LOADING
 
 
 @command("ROLE", arity=1, flags=NO_SCRIPT | LOADING | STALE | FAST, differs=True)
-def role(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return `master` on every node, with the applied index and no replicas."""
-    return [b"master", server.stats.raft_status().applied_index, []]
+def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
+    """Return `master` with the other nodes as replicas, unless `client.follower_role` says otherwise.
+
+    Offsets are indexes of the log.
+    """
+    status = server.stats.raft_status()
+    if client.at_sentinel:
+        return [b"sentinel", [*names_of(status)]]
+    if is_replica(server):
+        host, port = _master_of(status)
+        state = b"connected" if status.leader_addr else b"connect"
+        return [b"slave", host.encode(), port, state, status.applied_index]
+    replicas: list[Reply] = [
+        [host.encode(), b"%d" % port, b"%d" % offset] for host, port, offset in _replicas_of(status)
+    ]
+    return [b"master", status.applied_index, replicas]
+
+
+def is_replica(server: ServerView) -> bool:
+    """Tell whether this node calls itself a replica."""
+    return (
+        server.config.client.follower_role == REPLICA and server.stats.raft_status().role is not Role.LEADER
+    )
+
+
+def info_fields(server: ServerView) -> dict[str, str | int]:
+    """Return the fields of INFO that tell the same as ROLE."""
+    status = server.stats.raft_status()
+    if is_replica(server):
+        host, port = _master_of(status)
+        return {
+            "role": "slave",
+            "master_host": host,
+            "master_port": port,
+            "master_link_status": "up" if status.leader_addr else "down",
+            "master_last_io_seconds_ago": 0 if status.leader_addr else -1,
+            "master_sync_in_progress": int(status.state is NodeState.LOADING),
+            "slave_read_repl_offset": status.last_index,
+            "slave_repl_offset": status.applied_index,
+            "slave_priority": 100,
+            "slave_read_only": 0,
+            "replica_announced": 1,
+            "connected_slaves": 0,
+        }
+    replicas = {
+        f"slave{place}": f"ip={host},port={port},state=online,offset={offset},lag=0"
+        for place, (host, port, offset) in enumerate(_replicas_of(status))
+    }
+    return {"role": "master", "connected_slaves": len(replicas), **replicas}
+
+
+def _master_of(status: NodeStatus) -> tuple[str, int]:
+    return parse_address(status.leader_addr) if status.leader_addr else ("?", 0)
+
+
+def _replicas_of(status: NodeStatus) -> list[tuple[str, int, int]]:
+    """Return host, port and offset of the other nodes that work. Only the leader knows that one is behind."""
+    applied = status.applied_index
+    return [
+        (*parse_address(each.client), applied if each.match_index is None else min(applied, each.match_index))
+        for each in status.members
+        if each.id != status.node_id and each.client and each.connected and not each.problem
+    ]
 
 
 @command("REPLICAOF", arity=3, flags=_REPLICAOF_FLAGS, differs=True)

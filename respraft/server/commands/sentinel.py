@@ -3,17 +3,21 @@
 Every node answers these commands on its client port, so clients name respraft nodes as their sentinels. The
 master is the leader, and the other nodes are its replicas. Clients may as well connect to any node.
 Subscribers learn of a new leader through `+switch-master`. Replicas and sentinels are left out as in CLUSTER.
+
+Some drivers want a server that is nothing but a sentinel. For them, `client.sentinel_listen` opens a port
+that has no other commands, and says so in ROLE, HELLO and INFO.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 from respraft.config import parse_address
-from respraft.engine.definition import ADMIN, LOADING, STALE, Args, Function
+from respraft.engine.definition import ADMIN, LOADING, STALE, Args, Definition, Function
 from respraft.engine.documentation import argument, help_reply, own_command
 from respraft.engine.effects import MESSAGE
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, unknown_command
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
 from respraft.server.commands.cluster import host_and_port, node_name, with_certain_leader
 from respraft.server.commands.views import ClientView, ServerView
@@ -26,6 +30,11 @@ CHANNEL: Final = b"+switch-master"
 
 LOOK_S: Final = 0.1
 """How often this node checks for a new leader while it has subscribers."""
+
+_AT_SENTINEL: Final = frozenset(
+    b"""AUTH CLIENT COMMAND HELLO INFO PING PSUBSCRIBE PUNSUBSCRIBE QUIT RESET ROLE SENTINEL SUBSCRIBE
+    UNSUBSCRIBE""".split()
+)
 
 _HELP: Final = (
     "CKQUORUM <master-name>",
@@ -47,6 +56,13 @@ _HELP: Final = (
     "SLAVES <master-name>",
     "    The same as REPLICAS.",
 )
+
+
+def check_at_sentinel(
+    check: Callable[[Args], Definition | ReplyError], args: Args
+) -> Definition | ReplyError:
+    """Check a command on the Sentinel port."""
+    return check(args) if args[0].upper() in _AT_SENTINEL else unknown_command(args[0], args[1:])
 
 
 def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
@@ -103,14 +119,20 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @_sentinel("SENTINELS", 3)
-def sentinels(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """Return the other nodes, as each of them answers SENTINEL commands."""
+def sentinels(server: ServerView, client: ClientView, args: Args) -> Reply:
+    """Return the other nodes, as each of them answers SENTINEL commands. A Sentinel port lists theirs."""
     status = _named(server, args[2])
-    return [
-        _instance(status, member, b"sentinel")
-        for member in status.members
-        if member.id != status.node_id and member.client and not member.problem
+    others = [
+        each for each in status.members if each.id != status.node_id and each.client and not each.problem
     ]
+    if client.at_sentinel:
+        ports = server.sentinel_ports.by_node
+        others = [
+            replace(each, client=f"{each.client.rpartition(':')[0]}:{ports[each.id]}")
+            for each in others
+            if each.id in ports
+        ]
+    return [_instance(status, member, b"sentinel") for member in others]
 
 
 @_sentinel("CKQUORUM", 3)
@@ -142,6 +164,26 @@ def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 def names_of(status: NodeStatus) -> list[bytes]:
     """Return the names under which clients know the leader."""
     return list(dict.fromkeys([MASTER_NAME, status.cluster_id.encode()]))
+
+
+def info_fields(server: ServerView) -> dict[str, str | int]:
+    """Return the section `sentinel` of INFO."""
+    status = server.stats.raft_status()
+    names = names_of(status) if status.leader_addr else []
+    members = len(status.members)
+    return {
+        "sentinel_masters": len(names),
+        "sentinel_tilt": 0,
+        "sentinel_tilt_since_seconds": -1,
+        "sentinel_running_scripts": 0,
+        "sentinel_scripts_queue_length": 0,
+        "sentinel_simulate_failure_flags": 0,
+        **{
+            f"master{place}": f"name={name.decode()},status=ok,address={status.leader_addr},"
+            f"slaves={members - 1},sentinels={members}"
+            for place, name in enumerate(names)
+        },
+    }
 
 
 def _leader(status: NodeStatus) -> MemberStatus | None:

@@ -24,6 +24,7 @@ from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.kill import Kills
 from respraft.server.cluster.members import Cluster
+from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.pubsub.change_feed import ChangeFeed
 from respraft.server.pubsub.subscriptions import Subscriptions
@@ -117,6 +118,8 @@ class ClientView(Protocol):
     """No other connection of this process has had it, and no connection to another node."""
     address: str
     local_address: str
+    at_sentinel: bool
+    """Whether it has connected to `client.sentinel_listen`."""
     created_ms: float
     """On the clock of `ServerView.now_ms`, like `last_active_ms`."""
     last_active_ms: float
@@ -191,6 +194,7 @@ class ServerView(Protocol):
     fanout: FanOut
     kills: Kills
     replica_waits: ReplicaWaits
+    sentinel_ports: SentinelPorts
 
     @property
     def clients(self) -> Iterable[ClientView]:

@@ -32,7 +32,7 @@ from respraft.server.clients.auth import still_allowed
 from respraft.server.clients.gate import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking
-from respraft.server.commands import pubsub
+from respraft.server.commands import pubsub, sentinel
 from respraft.server.commands.client import unblock_client
 from respraft.server.commands.dispatch import execute
 from respraft.server.commands.views import Ask, LocalReply, NoReply
@@ -86,6 +86,7 @@ class ClientConnection(ClientSocket):
         self.last_local = b""
         self.show: Callable[[ClientConnection, list[Command]], None] | None = None
         """Gets the commands of this client while somebody monitors them."""
+        self.at_sentinel = False
         self.stale_reads = False
         self.no_evict = False
         self.no_touch = False
@@ -154,6 +155,8 @@ class ClientConnection(ClientSocket):
             check = server.gate.check
         elif self.protocol == RESP2 and (server.subscriptions.has(self) or self in server.change_feed):
             check = partial(pubsub.check_subscriber, check)
+        if self.at_sentinel:  # A sentinel is never paused with its master.
+            return partial(sentinel.check_at_sentinel, check)
         return server.pause.check(self, check) if server.pause.active else check
 
     def hold(self) -> None:

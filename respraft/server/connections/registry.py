@@ -79,6 +79,13 @@ class ConnectionRegistry:
             client.show = server.monitors.show
         return client
 
+    def accept_as_sentinel(self) -> ClientConnection:
+        """Make the protocol object for a new connection to the Sentinel port."""
+        client = self.accept()
+        client.at_sentinel = True
+        client.renew_check()
+        return client
+
     def room(self) -> int:
         """Return how many more clients the node takes."""
         return max(0, self._server.config.client.max_clients - len(self.by_id))

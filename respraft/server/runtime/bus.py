@@ -29,6 +29,7 @@ class Topic(bytes, Enum):
     COMMIT_HINTS = b"i"
     REPORTS = b"r"
     EVENTS = b"e"
+    SENTINEL_PORTS = b"n"
 
 
 class Bus(BusReceiver):

@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from glide_sync import GlideClient, GlideClientConfiguration, NodeAddress
 
 from tests.compat.applications.counting import count_on
 from tests.compat.applications.trial import Trial
-from tests.integration.cluster import REPOSITORY
+from tests.integration.cluster import PATIENT, REPOSITORY, STEADY, Cluster, merged
+from tests.integration.ports import LOOPBACK
 
 LIBRARIES_OF_DEBIAN: Final = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
 
@@ -46,6 +48,7 @@ def _c(source: str, directory: Path) -> list[str]:
     ("name", "prepare"),
     [
         ("redis_py.py", _python),
+        ("valkey_glide.py", _python),
         pytest.param("phpredis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("predis.php", _php, marks=pytest.mark.requires_tool("php")),
         pytest.param("redis_rb.rb", _ruby, marks=pytest.mark.requires_tool("ruby")),
@@ -57,3 +60,16 @@ def test_a_client_goes_on_when_the_leader_dies(
     trial: Trial, tmp_path: Path, name: str, prepare: Callable[[str, Path], list[str]]
 ) -> None:
     count_on(trial, prepare(str(REPOSITORY / "examples" / "clients" / name), tmp_path))
+
+
+def test_a_standalone_client_of_glide_finds_one_master_among_all_nodes(tmp_path: Path) -> None:
+    settings = merged(PATIENT, STEADY, {"client": {"follower_role": "replica"}})
+    with Cluster(tmp_path, settings=settings) as cluster:
+        cluster.start()
+        addresses = [NodeAddress(LOOPBACK, node.client_port) for node in cluster.nodes.values()]
+        client = GlideClient.create(GlideClientConfiguration(addresses, request_timeout=30_000))
+        assert client.incr("count") == 1
+        with cluster.client(cluster.leader()) as leader:
+            assert leader.execute_command("RAFT.TRANSFER_LEADER") in (b"OK", True)
+        assert client.incr("count") == 2
+        client.close()

@@ -28,6 +28,7 @@ from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.sentinel_ports import SentinelPorts
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.commands.client import run_for_peer
 from respraft.server.commands.dispatch import execute
@@ -191,6 +192,7 @@ class FakeClient:
     lib_version: bytes = b""
     authenticated: bool = True
     user: User = field(default_factory=lambda: make_accounts().default)
+    at_sentinel: bool = False
     stale_reads: bool = False
     no_evict: bool = False
     no_touch: bool = False
@@ -348,6 +350,7 @@ class FakeServer:
         )
         self.backups = BackupSource(None)
         self.cluster = FakeCluster()
+        self.sentinel_ports = SentinelPorts("", ignore)
         self.fanout = FanOut(timers, send=ignore, answer=partial(run_for_peer, self), understood=lambda: True)
         self.replica_waits = ReplicaWaits(timers, send=ignore, applied_index=lambda: 1, guaranteed=lambda: 1)
 
