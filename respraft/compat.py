@@ -89,7 +89,7 @@ class _NewerRedis(_Released):
         self.scripts_have_server: Final = level >= 3
         """In scripts and functions, `server` is another name of `redis`."""
         self.scripts_call_info: Final = level >= 3
-        """Scripts can call INFO server (`engine/script_info.py`)."""
+        """Scripts can call INFO server (`engine/script_commands.py`)."""
 
 
 class Compat(_NewerRedis):

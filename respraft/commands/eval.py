@@ -91,7 +91,7 @@ def eval_(ctx: CallingContext, args: Args) -> Reply:
 def evalsha(ctx: CallingContext, args: Args) -> Reply:
     """Run a script from the script cache."""
     scripting = ctx.executor.scripting
-    return scripting.run(args, scripting.text_of(args[1]))
+    return scripting.run(args, scripting.text_of(args))
 
 
 @command("EVAL_RO", arity=-3, flags=_FLAGS | READONLY | CALLS, more_keys=counted(2))
@@ -106,7 +106,7 @@ def eval_ro(ctx: CallingContext, args: Args) -> Reply:
 def evalsha_ro(ctx: CallingContext, args: Args) -> Reply:
     """Run a read-only script from the script cache on this node."""
     scripting = ctx.executor.scripting
-    return scripting.run(args, scripting.text_of(args[1]), must_read=True)
+    return scripting.run(args, scripting.text_of(args), must_read=True)
 
 
 @command("SCRIPT|LOAD", arity=3, flags=NO_SCRIPT | STALE, kind=Kind.WRITE, differs=True)

@@ -7,7 +7,7 @@ from math import isnan, nan
 from typing import Final, TypeAlias
 
 from respraft.engine.arguments import parse_pop_options
-from respraft.engine.numbers import INT64_MAX, parse_double
+from respraft.engine.numbers import INT64_MAX, parse_double, parse_int64, parse_int64_within
 from respraft.keyspace.record import LIST, STREAM
 from respraft.resp.errors import ReplyError, syntax_error
 
@@ -73,6 +73,27 @@ def parse_timeout(text: bytes) -> float:
     if not 0 <= timeout_ms <= INT64_MAX:  # Redis says the same for a number that is too large.
         raise ReplyError("ERR", "timeout is negative")
     return timeout_ms
+
+
+def parse_timeout_ms(text: bytes) -> int:
+    """Return the timeout of a command that takes milliseconds, such as WAIT."""
+    try:
+        timeout_ms = parse_int64(text)
+    except ReplyError:
+        raise ReplyError("ERR", "timeout is not an integer or out of range") from None
+    if timeout_ms < 0:
+        raise ReplyError("ERR", "timeout is negative")
+    return timeout_ms
+
+
+def parse_waitaof(args: list[bytes]) -> tuple[int, int]:
+    """Return the number of replicas for which WAITAOF waits, and its timeout."""
+    parse_int64_within(args[1], 0, 1)
+    try:
+        count = parse_int64_within(args[2], 0, INT64_MAX)
+    except ReplyError:
+        raise ReplyError("ERR", "value is out of range, must be positive") from None
+    return count, parse_timeout_ms(args[3])
 
 
 def waits_for(kind: int, position: int) -> Waits:

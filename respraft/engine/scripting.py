@@ -15,7 +15,6 @@ import msgspec
 
 from respraft.compat import Compat
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
-from respraft.engine.arguments import parse_database
 from respraft.engine.budget import LOAD_UNITS_MAX
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
@@ -26,7 +25,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.documentation import published
 from respraft.engine.numbers import parse_int64
 from respraft.engine.resolver import Resolver
-from respraft.engine.script_info import INFO
+from respraft.engine.script_commands import AT_ALL_LEVELS, newer_command
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import FORGOTTEN
 from respraft.lua import functions
@@ -42,7 +41,7 @@ from respraft.lua.shebang import script_flags
 from respraft.lua.state import NO_SEED
 from respraft.lua.strings import TOO_MANY_UNITS
 from respraft.resp.errors import ReplyError, not_allowed_inside, quoted
-from respraft.resp.replies import OK, Reply
+from respraft.resp.replies import Reply
 
 READS_MIN: Final = 8
 """A script that has not written so often in a row runs speculatively the next time."""
@@ -60,6 +59,7 @@ WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
 
 _WRITE: Final = Kind.WRITE  # Python 3.11 is slow to find a member in its enum.
+_SHA_DIGITS: Final = 40
 _SEED_BITS: Final = 48
 _WORD: Final = (1 << 64) - 1
 
@@ -185,11 +185,13 @@ class Scripting:
         memory_bytes = 0 if self._interpreter is None else self._interpreter.memory_bytes
         return ScriptUsage(len(scripts), len(libraries) - count, count, memory_bytes)
 
-    def text_of(self, sha: bytes) -> bytes:
-        """Return the text of a script in the script cache."""
-        scripts = self._ctx.keyspace.scripts
+    def text_of(self, args: Args) -> bytes:
+        """Return the text of the script that EVALSHA names."""
+        scripts, sha = self._ctx.keyspace.scripts, args[1]
         text = scripts.get(sha) or scripts.get(sha.lower())
         if text is None:
+            if len(sha) == _SHA_DIGITS and self._ctx.compat.redis_7_4:
+                number_of_keys(args)  # Its error comes first.
             raise ReplyError("NOSCRIPT", "No matching script. Please use EVAL.")
         return text
 
@@ -361,11 +363,14 @@ class Scripting:
             return None
         if not definition.name or (flags & UNMETERED and len(args) != definition.arity):
             return _wrong_number()
+        if flags & NO_SCRIPT and ctx.compat.redis_7_4:
+            if definition.waits is None:
+                return self._forbid(definition)
+            flags &= ~NO_SCRIPT  # The function of a blocking command never waits.
         if denial is not None:
             return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
-        waits = definition.waits
-        is_earlier = not ctx.compat.stream_options
-        if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=is_earlier):
+        waits = None if ctx.compat.redis_7_4 else definition.waits
+        if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=True):
             spelled = args[0].decode("latin-1")
             return ReplyError("ERR", f"{spelled} command is not allowed with BLOCK option from scripts")
         if definition.kind is _WRITE:
@@ -379,11 +384,12 @@ class Scripting:
             self.has_read = True
         if self.show is not None and not flags & UNMETERED:
             self.show(ctx.database, args)
-        if flags & NO_SCRIPT:
-            refusal = not_allowed_inside()
-            self._meter.count_script_call(definition, refusal)
-            return refusal
-        return None
+        return self._forbid(definition) if flags & NO_SCRIPT else None
+
+    def _forbid(self, definition: Definition) -> ReplyError:
+        refusal = not_allowed_inside()
+        self._meter.count_script_call(definition, refusal)
+        return refusal
 
     # The interpreter calls the next methods (`Host` in `lua/state.py`).
 
@@ -395,11 +401,9 @@ class Scripting:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
         if self._is_speculative and (name in _DIFFER_IN_READS or (name == b"XREAD" and b"+" in args)):
             raise NeedsLogEntry  # Only reads know the id `+`.
-        definition = _OWN.get(name) or self._resolver.find(args)
+        definition = AT_ALL_LEVELS.get(name) or self._resolver.find(args) or newer_command(name, ctx.compat)
         if definition is None:
-            if name != b"INFO" or not ctx.compat.scripts_call_info:
-                return _refuse(args, ctx.compat)
-            definition = INFO
+            return _refuse(args, ctx.compat)
         try:
             reply = self._call(definition, args)
         except ReplyError as error:
@@ -495,25 +499,3 @@ def _refuse(args: Args, compat: Compat) -> ReplyError:
 
 def _wrong_number() -> ReplyError:
     return ReplyError("ERR", "Wrong number of args calling Redis command from script")
-
-
-def _select(ctx: Context, args: Args) -> Reply:
-    if len(args) != 2:
-        return ReplyError("ERR", "wrong number of arguments for 'select' command")
-    try:
-        ctx.use(parse_database(args[1]))
-    except ReplyError as error:
-        return error.caught()
-    return OK
-
-
-def _time(ctx: Context, _args: Args) -> Reply:
-    seconds, milliseconds = divmod(ctx.unix_time.from_log(ctx.now_ms), 1000)
-    return [b"%d" % seconds, b"%d" % (milliseconds * 1000)]
-
-
-_OWN: Final = {
-    b"SELECT": Definition(name=b"SELECT", arity=2, kind=Kind.LOCAL, flags=UNMETERED, function=_select),
-    b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, flags=UNMETERED, function=_time),
-}
-"""Commands that concern the connection or the node elsewhere. In a script, the time is that of the log."""

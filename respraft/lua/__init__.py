@@ -1,4 +1,4 @@
-"""Lua scripts, as Redis 7.0 runs them: with the same result on every node, and with an end.
+"""Lua scripts, as Redis runs them: with the same result on every node, and with an end.
 
 Each node runs the scripts of the log itself, when it applies their entries. So a script that stopped or
 blocked one node would do this to all nodes, and again at every start. This package prevents that. It knows no

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from hashlib import sha1
 from typing import Any, Final
 
-from respraft.compat import CURRENT
+from respraft.compat import CURRENT, Compat
 from respraft.lua.shebang import body_of, script_flags
 from respraft.lua.state import (
     ADDRESSES,
@@ -21,7 +21,7 @@ from respraft.lua.state import (
     OutOfMemoryLate,
     State,
 )
-from respraft.lua.values import to_error, to_integer, to_reply
+from respraft.lua.values import to_error, to_integer, to_reply, up_to_zero
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 
@@ -120,7 +120,7 @@ class Interpreter:
         self.work_max = limits.work
         """What the next runs may spend, if that is less than the limit."""
         self.compat = CURRENT
-        self._plain = self._running = _Runner(limits, PLAIN_KEYS)
+        self._plain = self._running = _Runner(limits, PLAIN_KEYS, self.compat)
         self._runners = {PLAIN_KEYS: self._plain}
 
     @property
@@ -187,8 +187,10 @@ class Interpreter:
         if len(result) == SIMPLE:
             return to_integer(result[1]) if type(result[1]) is float else result[1]
         if result[1] is True:
-            return to_reply(result[LIST_AT:], big_numbers=self.compat.redis_edge_replies)
+            return to_reply(result[LIST_AT:], self.compat)
         text, source, line = result[2:5]
+        if self.compat.redis_7_4:
+            text = up_to_zero(text)
         if source is not None and line is not None:
             text = b"%b script: %b, on %b:%d." % (text, title, source, line)
         return to_error(text)
@@ -252,7 +254,7 @@ class Interpreter:
 
     def _use(self, keys: bytes) -> "_Runner":
         if keys not in self._runners:
-            self._runners[keys] = _Runner(self._limits, keys)
+            self._runners[keys] = _Runner(self._limits, keys, self.compat)
         self._running = self._runners[keys]
         return self._running
 
@@ -277,9 +279,9 @@ class _GivenUp(OutOfMemory):
 class _Runner:
     """A Lua state that is used again and again, with the results of a new one."""
 
-    def __init__(self, limits: Limits, keys: bytes) -> None:
-        """`keys` is as for `State`."""
-        self._limits, self._keys = limits, keys
+    def __init__(self, limits: Limits, keys: bytes, compat: Compat) -> None:
+        """`keys` and `compat` are as for `State`."""
+        self._limits, self._keys, self._compat = limits, keys, compat
         self.scripts: dict[bytes, Script] = {}
         self._compiled: tuple[dict[bytes, Any], dict[bytes, Any]] = {}, {}
         """Scripts and libraries, by their texts."""
@@ -320,6 +322,9 @@ class _Runner:
         Raises:
             OutOfMemory: even a new state with the full limit has not enough.
         """
+        if owner.compat is not self._compat:
+            self._compat = owner.compat
+            self._renew()
         # Where a run can end at the first limit, a new state decides: it is the same on all nodes.
         for is_new in _ONE_TRY if owner.compat.retries_late_out_of_memory else _TWO_TRIES:
             compiled = self.compiled(text, library=called is not None)
@@ -340,7 +345,7 @@ class _Runner:
             finally:
                 self._tidy()
             host.undo()
-        state = self._fresh = State(self._limits.memory_bytes, self._keys)
+        state = self._fresh = State(self._limits.memory_bytes, self._keys, compat=self._compat)
         try:
             compiled = state.compile(body_of(text), _NAMES[called is not None], library=called is not None)
             result = self._run_in(state, owner, compiled, called, words, keys, host, seed)
@@ -363,7 +368,6 @@ class _Runner:
         host: Host,
         seed: int,
     ) -> tuple[Any, ...]:
-        state.use_compat(owner.compat)
         result = state.run(compiled, called, words, keys, host, min(self._limits.work, owner.work_max), seed)
         if self._keys == STAND_INS:
             self.needs_stand_ins = state.needs_stand_ins()
@@ -406,6 +410,7 @@ class _Runner:
         return State(
             limits.first_try_bytes,
             self._keys,
+            compat=self._compat,
             is_first_try=not limits.is_unlimited,
             is_unlimited=limits.is_unlimited,
         )

@@ -23,6 +23,7 @@ from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
 from respraft.lua.strings import LONG_BYTES, WORKER_SAMPLE_STEP, Strings
 from respraft.lua.values import ELEMENT_BYTES, RESP3, error_line, strings_in, to_lua
+from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 
@@ -38,6 +39,7 @@ FILES: Final = (
     "patterns",
     "coroutines",
     "redis",
+    "redis_7_4",
     "bulk",
     "environment",
     "functions",
@@ -143,6 +145,7 @@ class State:
         bytes_max: int,
         keys: bytes = PLAIN_KEYS,
         *,
+        compat: Compat = CURRENT,
         is_first_try: bool = False,
         is_unlimited: bool = False,
     ) -> None:
@@ -151,6 +154,7 @@ class State:
         Args:
             bytes_max: What a run may allocate. Nothing is freed before its end.
             keys: PLAIN_KEYS, STAND_INS or ADDRESSES.
+            compat: The switches of all its runs.
             is_first_try: Whether a run that lacks memory begins again in a state with more.
             is_unlimited: For a worker. Garbage is freed during a run (`lua/sandbox/unlimited.lua`).
         """
@@ -163,7 +167,7 @@ class State:
         """A run has reached the memory limit. The state must go, too."""
         self.used_before = 0
         """Bytes in use behind the last run or collection."""
-        self._compat = CURRENT
+        self._compat = compat
         self._host: Host | None = None
         self._failure: BaseException | None = None
         """What the host raised."""
@@ -198,6 +202,7 @@ class State:
             b"log": self._guarded(self._log, None),
             b"setresp": self._guarded(self._set_protocol, None),
             b"sha1hex": self._guarded(self._sha1_hex, b""),
+            b"format_double": self._guarded(self._format_double, b""),
             b"collect": self._guarded(self._collect_parts, None),
             b"limit_instructions": self._guarded(self._limit_instructions, (b"host", b"stop")),
             b"weigh_strings": self._guarded(self._weigh_strings, (0, 1)),
@@ -227,13 +232,20 @@ class State:
         )
         if self._is_unlimited:
             core[b"long_bytes"], core[b"sample_step"] = LONG_BYTES, WORKER_SAMPLE_STEP
+        if self._compat.redis_7_4:
+            core[b"redis_version"] = self._compat.redis_version.encode()
+        is_wanted = {
+            "stand_ins": self._keys == STAND_INS,
+            "unlimited": self._is_unlimited,
+            "redis_7_4": self._compat.redis_7_4,
+        }
         load = runtime.eval(b"loadstring")
         for name in FILES:
             if name == "environment":
                 core[b"libraries"] = install(
                     runtime, core[b"charge"], core[b"made"], core[b"object_keys"], core[b"bulk"]
                 )
-            if {"stand_ins": self._keys == STAND_INS, "unlimited": self._is_unlimited}.get(name, True):
+            if is_wanted.get(name, True):
                 load(_compiled_files()[name])(core)
         _set_switches(core, self._compat)
         return core
@@ -246,12 +258,6 @@ class State:
     def needs_stand_ins(self) -> bool:
         """Tell whether the last run with STAND_INS could differ between nodes without them."""
         return bool(self._core[b"needs_stand_ins"]())
-
-    def use_compat(self, compat: Compat) -> None:
-        """Choose the switches for the next runs."""
-        if compat is not self._compat:
-            self._compat = compat
-            _set_switches(self._core, compat)
 
     def compile(self, source: bytes, name: bytes, *, library: bool = False) -> Any:
         """Return a Lua function, or the text of the mistake.
@@ -472,6 +478,10 @@ class State:
     def _sha1_hex(self, text: Any) -> bytes:
         digest = sha1(text, usedforsecurity=False).hexdigest().encode()
         return digest if self._takes(digest, 0) else b""
+
+    def _format_double(self, number: Any) -> bytes:
+        text = format_double(float(number))
+        return text if self._takes(text, 0) else b""
 
     def _collect_parts(self, *values: Any) -> None:
         self._parts.extend(values)

@@ -1,8 +1,9 @@
-"""Convert replies of commands to Lua values, and results of scripts to replies, as Redis 7.0 does."""
+"""Convert replies of commands to Lua values, and results of scripts to replies, as Redis does."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from respraft.compat import CURRENT, Compat
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import (
     BigNumber,
@@ -15,6 +16,7 @@ from respraft.resp.replies import (
     SetReply,
     SimpleString,
     Verbatim,
+    digits_of,
 )  # fmt: skip
 
 RESP3: Final = 3
@@ -49,7 +51,7 @@ def to_lua(reply: Reply, protocol: int) -> Any:
 
 def _to_resp2(reply: Any) -> Any:
     if isinstance(reply, float):
-        return b"%.17g" % reply
+        return digits_of(reply)
     if isinstance(reply, int):
         return int(reply)
     if isinstance(reply, (Decimal, Verbatim)):
@@ -116,16 +118,19 @@ def to_integer(value: float) -> int:
     return int(value) if abs(value) < 1 << 63 else _INT64_MIN
 
 
-def to_reply(tokens: Sequence[Any], *, big_numbers: bool = True) -> Reply:
+def to_reply(tokens: Sequence[Any], compat: Compat = CURRENT) -> Reply:
     """Build the reply from the list of `lua/sandbox/run.lua`.
 
-    Args:
-        tokens: The list.
-        big_numbers: False returns a big number as a Decimal. RAFT.ONCE stores replies, so all
-            nodes must have the same.
+    RAFT.ONCE stores replies, so all nodes must build the same objects.
     """
-    reply: Reply = _next_reply(iter(tokens), _SIMPLE if big_numbers else _WITH_DECIMALS)
+    simple = _OF_REDIS_7_4 if compat.redis_7_4 else _SIMPLE if compat.redis_edge_replies else _WITH_DECIMALS
+    reply: Reply = _next_reply(iter(tokens), simple)
     return reply
+
+
+def up_to_zero(text: bytes) -> bytes:
+    """Return what C takes for the text."""
+    return text.partition(b"\0")[0]
 
 
 def _next_reply(tokens: Iterator[Any], simple: Mapping[bytes, Callable[[Any], Any]]) -> Any:
@@ -151,6 +156,12 @@ def _to_verbatim(text: bytes) -> Verbatim:
     return Verbatim(text[:3].decode("latin-1"), text[4:])
 
 
+def _to_padded_verbatim(text: bytes) -> Verbatim:
+    """Cut or pad the format to three characters."""
+    name, _, rest = text.partition(b"\0")
+    return Verbatim(_one_line(name[:3]).ljust(3).decode("latin-1"), rest)
+
+
 def _to_status(text: bytes) -> SimpleString:
     return SimpleString(_one_line(text).decode("utf-8", "surrogateescape"))
 
@@ -170,3 +181,8 @@ _SIMPLE: Final[dict[bytes, Callable[[Any], Any]]] = {
     b"verbatim": _to_verbatim,
 }
 _WITH_DECIMALS: Final = _SIMPLE | {b"big_number": lambda text: Decimal(_one_line(text))}
+_OF_REDIS_7_4: Final = _SIMPLE | {
+    b"error": lambda text: to_error(up_to_zero(text)),
+    b"status": lambda text: _to_status(up_to_zero(text)),
+    b"verbatim": _to_padded_verbatim,
+}

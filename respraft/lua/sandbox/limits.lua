@@ -24,6 +24,7 @@ local stopped = false
 local first_reason -- It outlasts `stopped`, because a tick can come while `end_run` resets that.
 local price = 1 -- What an instruction costs.
 local long_strings = 0
+local clock = 0 -- See `core.clock_units`.
 local call_units, earning_calls_max = core.call_units, core.earning_calls_max
 local earning_calls = 0 -- How many more calls raise the limit in this run.
 
@@ -90,7 +91,7 @@ end
 function core.begin(units, seed)
   sethook(tick, "", period) -- What is left of the last period must not end behind the next line.
   spent, work_max, stopped, first_reason = 0, units, false, nil
-  odd_keys, doubles, deleted = 0, 0, 0
+  odd_keys, doubles, deleted, clock = 0, 0, 0, 0
   earning_calls = earning_calls_max
   ticks_max = (units + earning_calls_max * call_units) * INSTRUCTIONS_PER_UNIT_MAX / period
   ticks_left = ticks_max
@@ -280,6 +281,18 @@ end
 
 core.charge, core.stop = charge, stop
 
+-- Return the work of the run for `os.clock`. It never falls, and rises with each call, whatever is refunded.
+local CLOCK_STEP = 10
+
+function core.advance_clock(units)
+  clock = max(clock + CLOCK_STEP, units)
+  return clock
+end
+
+function core.clock_units()
+  return core.advance_clock(spent)
+end
+
 -- For `bulk.lua`, which works without the hook.
 
 core.tick = tick
@@ -300,7 +313,7 @@ function core.deleted_units()
   return deleted / DELETED_PER_UNIT
 end
 
--- Functions that exchange code when the feature level changes. A test in that code would be one more instruction.
+-- Functions that exchange code for the feature level of the state. A test in that code would be one more instruction.
 core.switches = {}
 
 -- `compat.py` explains the switches.

@@ -22,6 +22,11 @@ table.insert(core.switches, function()
   charge_call = core.shares_work and core.charge_call or charge
 end)
 
+-- Replace the function that turns a number into an argument. It gets a format, and the number.
+function core.spell_numbers(spell)
+  format = spell
+end
+
 local LOG_UNITS = 1000 -- A script must not fill the disk.
 local LOG_BYTES_MAX = 1000
 

@@ -10,6 +10,10 @@ local DEPTH_MAX = 100 -- Redis ends at the size of its stack, which no client co
 local AT_ONCE = core.values_at_once
 local REPLY_BYTES_PER_UNIT = 64 -- A string may be in the reply many times, and each one takes memory then.
 
+-- `core.redis_version` exists from Redis 7.4 on.
+local FORMAT_END = core.redis_version and "\0" or ":" -- Of a verbatim string (`lua/values.py`).
+local NO_TEXT = core.redis_version and "ERR unknown error" or "ERR the script raised a table without the field err"
+
 -- `true` in the list means that a kind follows. All other values are strings and numbers.
 local list, length
 
@@ -88,7 +92,7 @@ local function add_table(contents, depth)
   if type(value) == "table" then
     local format, text = rawget(value, "format"), rawget(value, "string")
     if type(format) == "string" and type(text) == "string" then
-      return put("verbatim", format .. ":" .. text)
+      return put("verbatim", format .. FORMAT_END .. text)
     end
   end
   value = rawget(contents, "map")
@@ -157,7 +161,7 @@ local function finish(ok, ...)
   end
   local text = failure.err
   if type(text) == "number" then text = tostring(text) end
-  if type(text) ~= "string" then text = "ERR the script raised a table without the field err" end
+  if type(text) ~= "string" then text = NO_TEXT end
   return spent, false, text, failure.source, failure.line, stopped or is_loading and "library"
 end
 

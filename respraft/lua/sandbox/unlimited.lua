@@ -18,6 +18,7 @@ local REPLY_UNIT_BYTES, REPLY_VALUE_BYTES = 64, 16 -- See `run.lua`.
 
 local allocated, allocated_max = 0, ALLOCATED_MIN
 local instructions_left = math.huge
+local clock_end = 0 -- What `os.clock` will have counted when no instructions are left.
 local next_sample = sample_step
 local replied -- Bytes of the reply, or nil while the script runs.
 
@@ -96,7 +97,7 @@ local begin, end_run, pass_on = core.begin, core.end_run, host.collect
 function core.begin(instructions, seed)
   sethook()
   allocated, allocated_max, instructions_left, replied = 0, ALLOCATED_MIN, instructions, nil
-  next_sample = sample_step
+  next_sample, clock_end = sample_step, instructions
   begin(instructions, seed)
   sethook(tick, "", period)
 end
@@ -120,8 +121,18 @@ function host.collect(...)
   pass_on(...)
 end
 
+local COMMAND_UNITS = 400 -- A command takes about as long as so many instructions.
+
+function core.charge_call()
+  clock_end = clock_end + COMMAND_UNITS
+end
+
+function core.clock_units()
+  return core.advance_clock(clock_end - instructions_left)
+end
+
 local function ignore() end
 
 core.charge, core.charge_priced, core.raise_price = charge, charge, charge
-core.charge_call, core.charge_deleted, core.refund = ignore, ignore, ignore
+core.charge_deleted, core.refund = ignore, ignore
 core.made, core.tick, core.weigh, core.inserted = made, tick, weigh, weigh

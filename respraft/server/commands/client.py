@@ -7,6 +7,7 @@ LIST, KILL and UNBLOCK concern the clients of all nodes. Each node runs the comm
 from collections.abc import Callable
 from typing import Final
 
+from respraft.engine.blocking import parse_timeout_ms
 from respraft.engine.definition import ADMIN, ALLOW_BUSY, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64, parse_int64_within
@@ -145,7 +146,7 @@ def pause(server: ServerView, _client: ClientView, args: Args) -> Reply:
     mode = args[3].lower() if len(args) == 4 else b"all"
     if mode not in (b"all", b"write"):
         raise ReplyError("ERR", "CLIENT PAUSE mode must be WRITE or ALL")
-    server.pause.begin(parse_timeout(args[2]) / 1000, everything=mode == b"all")
+    server.pause.begin(parse_timeout_ms(args[2]) / 1000, everything=mode == b"all")
     return OK
 
 
@@ -188,17 +189,6 @@ def reply(_server: ServerView, client: ClientView, args: Args) -> Reply | NoRepl
 def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
     return help_reply("CLIENT", _HELP)
-
-
-def parse_timeout(arg: bytes) -> int:
-    """Return a time in ms."""
-    try:
-        timeout = parse_int64(arg)
-    except ReplyError:
-        raise ReplyError("ERR", "timeout is not an integer or out of range") from None
-    if timeout < 0:
-        raise ReplyError("ERR", "timeout is negative")
-    return timeout
 
 
 def check_printable(arg: bytes, what: str) -> bytes:

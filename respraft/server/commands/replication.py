@@ -6,6 +6,7 @@ leader is a master. No node can be made a replica.
 """
 
 from respraft.config import REPLICA, parse_address
+from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
 from respraft.engine.definition import (
     ADMIN,
     BLOCKING,
@@ -17,11 +18,10 @@ from respraft.engine.definition import (
     Args,
     command,
 )
-from respraft.engine.numbers import INT64_MAX, parse_int64, parse_int64_within
+from respraft.engine.numbers import parse_int64
 from respraft.raft.ready import Role
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
-from respraft.server.commands.client import parse_timeout
 from respraft.server.commands.sentinel import names_of
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.runtime.deferred import Deferred
@@ -111,15 +111,11 @@ def replicaof(_server: ServerView, _client: ClientView, args: Args) -> Reply:
 def wait(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
     """Wait until other nodes have this client's writes, and return how many do. A quorum always has them."""
     count = parse_int64(args[1])
-    return server.replica_waits.wait(client, count, parse_timeout(args[2]), lambda replicas: replicas)
+    return server.replica_waits.wait(client, count, parse_timeout_ms(args[2]), lambda replicas: replicas)
 
 
 @command("WAITAOF", arity=4, flags=BLOCKING, differs=True)
 def waitaof(server: ServerView, client: ClientView, args: Args) -> Reply | Deferred:
     """Wait as WAIT does. The local count is always 1."""
-    parse_int64_within(args[1], 0, 1)
-    try:
-        count = parse_int64_within(args[2], 0, INT64_MAX)
-    except ReplyError:
-        raise ReplyError("ERR", "value is out of range, must be positive") from None
-    return server.replica_waits.wait(client, count, parse_timeout(args[3]), lambda replicas: [1, replicas])
+    count, timeout_ms = parse_waitaof(args)
+    return server.replica_waits.wait(client, count, timeout_ms, lambda replicas: [1, replicas])

@@ -74,7 +74,7 @@ def test_a_subcommand_that_no_script_may_call_is_unknown_until_level_3(line: str
     assert "not allowed" in str(in_script(keyspace, line))
 
 
-def test_server_exists_from_level_3_and_does_not_change_the_order_of_the_globals() -> None:
+def test_server_exists_from_level_3_but_is_not_among_the_globals() -> None:
     names = "EVAL 'local names = {} for name in pairs(_G) do names[#names + 1] = name end return names' 0"
     load = """FUNCTION LOAD '#!lua name=a\nserver.register_function("f", function() return 1 end)'"""
     keyspace = filled(level=2)
@@ -84,7 +84,7 @@ def test_server_exists_from_level_3_and_does_not_change_the_order_of_the_globals
     keyspace.machine.use_level(3)
     assert keyspace("EVAL 'return server.LOG_NOTICE' 0") == 2
     assert keyspace(load) == b"a"
-    assert keyspace(names) == before
+    assert set(keyspace(names)) == {*before, b"os"}
 
 
 def test_info_in_a_script_is_the_same_in_reads_and_writes_and_after_a_restart() -> None:

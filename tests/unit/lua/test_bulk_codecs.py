@@ -12,7 +12,7 @@ from respraft import compat
 from respraft.lua.interpreter import COMMAND_WORK_MAX, DEFAULT_LIMITS, WORKER_LIMITS, Interpreter, Limits
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, encode
-from tests.unit.commands.redis_server import RedisServer, reference
+from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 from tests.unit.lua import documents
 from tests.unit.lua.host import run
 from tests.unit.lua.library_lines import quoted
@@ -47,7 +47,7 @@ def spent(interpreter: Interpreter) -> int:
 
 @pytest.fixture(scope="module")
 def redis() -> Iterator[RedisServer]:
-    with reference() as server:
+    with reference(REFERENCE) as server:
         yield server
 
 
@@ -80,7 +80,7 @@ CALLS: Final[dict[str, Callable[[Random], str]]] = {
 }
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 @pytest.mark.parametrize("call", CALLS)
 def test_random_documents_give_the_replies_of_redis_and_of_level_2(redis: RedisServer, call: str) -> None:
     general, bulk = at_level(2), at_level(3)

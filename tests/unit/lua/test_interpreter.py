@@ -113,9 +113,7 @@ def test_many_keys_and_a_long_reply_are_complete() -> None:
 def test_numbers_become_words_with_all_digits() -> None:
     host = FakeHost(ECHO=OK)
     run(INTERPRETER, "redis.call('ECHO', 3, 0.1, 2^60, 1e300)", host=host)
-    assert host.calls == [
-        [b"ECHO", b"3", b"0.10000000000000001", b"1.152921504606847e+18", b"1.0000000000000001e+300"]
-    ]
+    assert host.calls == [[b"ECHO", b"3", b"0.1", b"1152921504606846976", b"1e+300"]]
 
 
 def test_an_error_of_a_command_ends_the_script_and_shows_its_line() -> None:

@@ -1,4 +1,4 @@
-"""The Lua libraries return the same values and raise the same errors as those of redis-server 7.0.
+"""The Lua libraries return the same values and raise the same errors as those of redis-server 7.4.
 
 The lines avoid these differences:
 
@@ -20,11 +20,11 @@ from hypothesis import strategies as st
 
 from respraft.lua.interpreter import Interpreter
 from respraft.resp.replies import RESP2, encode
-from tests.unit.commands.redis_server import RedisServer, reference
+from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 from tests.unit.lua.host import run
 from tests.unit.lua.library_lines import CALLS
 
-pytestmark = pytest.mark.requires_tool("redis-server")
+pytestmark = pytest.mark.requires_tool(REFERENCE)
 
 RUN: Final = rb"""
 local line = ARGV[1]
@@ -82,7 +82,7 @@ LINES: Final = [
 
 @pytest.fixture(scope="module")
 def redis() -> Iterator[RedisServer]:
-    with reference() as server:
+    with reference(REFERENCE) as server:
         yield server
 
 
