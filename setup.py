@@ -47,6 +47,7 @@ MODULES: Final = (
     "respraft/keyspace/generations.py",
     "respraft/keyspace/hash_expiry.py",
     "respraft/keyspace/hashes.py",
+    "respraft/keyspace/imports.py",
     "respraft/keyspace/intset.py",
     "respraft/keyspace/keyspace.py",
     "respraft/keyspace/list_chunks.py",

@@ -43,6 +43,8 @@ _SYNTAX: Final = {
 }
 """Where the arguments that Redis 7.0 publishes are unreadable, or not those that respraft takes."""
 
+_RAFT_PAGE: Final = "raft-commands.md"
+
 
 def command_list() -> str:
     """Return a table of contents, the commands of each group, and the refused commands."""
@@ -66,7 +68,8 @@ def _runnable(command: Definition) -> list[Definition]:
 def _line(command: Definition) -> str:
     text = summary(command).rstrip(".") + "."
     if group(command) == "raft":
-        return f"- {link(command.name.decode(), 'raft-commands.md')}: {text}\n"
+        name, _, subcommand = command.name.decode().partition("|")
+        return f"- {f'{link(name, _RAFT_PAGE)} {subcommand}'.rstrip()}: {text}\n"
     if command.differs:
         assert command.function is not None
         text = "**Differs.** " + one_line(find(command.function.__module__, command.function.__name__)[2])

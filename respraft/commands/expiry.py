@@ -202,7 +202,7 @@ def remove_ttl(ctx: Context, key: bytes) -> bool:
 
 def expire_key(ctx: Context, key: bytes, expire_at: int) -> None:
     """Set the expire time of a key, or delete the key if that time has passed."""
-    if expire_at <= ctx.now_ms:  # It may be 0, which would mean NO_EXPIRE_TIME, or negative.
+    if ctx.has_passed(expire_at):  # It may be 0, which would mean NO_EXPIRE_TIME, or negative.
         ctx.delete(key)
         ctx.notify(GENERIC_EVENT, "del", key)
     else:

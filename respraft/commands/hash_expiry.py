@@ -155,7 +155,7 @@ def hsetex(ctx: Context, args: Args) -> int:
     if options.unit is not None:
         for field in fields:
             _set_expiry(ctx, changed, field, expire_at)
-        if expire_at <= ctx.now_ms:
+        if ctx.has_passed(expire_at):
             ctx.notify(HASH_EVENT, "hexpire", args[1])
         ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
     return 1
@@ -200,7 +200,7 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
 
 def _set_expiry(ctx: Context, changed: Hash, field: bytes, expire_at: int) -> int:
     """Set the expire time of an existing field, or delete the field if that time has passed."""
-    if expire_at <= ctx.now_ms:
+    if ctx.has_passed(expire_at):
         changed.remove(field)
         return _DELETED
     changed.set_expiry(field, expire_at)
@@ -209,7 +209,7 @@ def _set_expiry(ctx: Context, changed: Hash, field: bytes, expire_at: int) -> in
 
 def _event(ctx: Context, expire_at: int) -> str:
     """Return the name of the keyspace notification for fields that got an expire time."""
-    return "hexpired" if expire_at <= ctx.now_ms else "hexpire"
+    return "hexpired" if ctx.has_passed(expire_at) else "hexpire"
 
 
 def _expiry(found: Hash, field: bytes) -> int:

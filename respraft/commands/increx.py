@@ -77,7 +77,7 @@ def _store(ctx: Context, key: bytes, text: bytes, request: _Request) -> None:
     record, expire_at = ctx.find(key), request.expire_at
     if b"ENX" in request.given and record is not None and record.expire_at != NO_EXPIRE_TIME:
         expire_at = None
-    if expire_at is not None and expire_at <= ctx.now_ms:
+    if expire_at is not None and ctx.has_passed(expire_at):
         if record is not None:
             expire_key(ctx, key, expire_at)
         return

@@ -222,7 +222,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     deleted = ctx.delete(key)
     if expire_at:
         expire_at = ctx.unix_time.to_log(expire_at) if absolute else expire_at + ctx.now_ms
-    if (expire_at and expire_at <= ctx.now_ms) or _has_lost_all_fields(ctx, value):
+    if (expire_at and ctx.has_passed(expire_at)) or _has_lost_all_fields(ctx, value):
         if deleted:
             ctx.notify(GENERIC_EVENT, "del", key)
         return OK
@@ -257,7 +257,7 @@ def _has_lost_all_fields(ctx: Context, value: Value | StreamValue) -> bool:
     """Tell whether a value is a hash whose fields have all expired."""
     if isinstance(value, StreamValue) or not value.expire_times or not all(value.expire_times):
         return False
-    return ctx.unix_time.to_log(max(value.expire_times)) <= ctx.now_ms
+    return ctx.has_passed(ctx.unix_time.to_log(max(value.expire_times)))
 
 
 def _parse_restore_options(args: list[bytes]) -> tuple[bool, bool]:
@@ -328,9 +328,9 @@ def _fill_with_ttls(ctx: Context, new_hash: Hash, value: Value) -> None:
         value.elements[::2], value.elements[1::2], value.expire_times, strict=True
     ):
         expire_at = ctx.unix_time.to_log(unix_ms)
-        if expire_at > ctx.now_ms:
+        if not ctx.has_passed(expire_at):
             expiries[field] = expire_at
-        if expire_at > ctx.now_ms or not unix_ms:
+        if not ctx.has_passed(expire_at) or not unix_ms:
             fields[field] = content
     ctx.spend(RESTORED_TTL_ELEMENTS * len(expiries))
     new_hash.fill_with_ttls(fields, expiries)

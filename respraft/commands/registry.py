@@ -12,6 +12,7 @@ from respraft.commands import (
     hash_expiry,
     hashes,
     hyperloglog,
+    imports,
     increx,
     internal,
     keys,
@@ -65,6 +66,7 @@ KEYSPACE_COMMANDS: Final = defined_in(
     sort,
     cluster,
     raft,
+    imports,
     pubsub,
     connection,
 )

@@ -112,7 +112,7 @@ def _set(ctx: Context, key: bytes, value: bytes, expire_at: int = NO_EXPIRE_TIME
     ctx.notify(STRING_EVENT, "set", key)
     if expire_at:
         ctx.notify(GENERIC_EVENT, "expire", key)
-        if expire_at <= ctx.now_ms:
+        if ctx.has_passed(expire_at):
             ctx.notify(EXPIRED_EVENT, "expired", key)
 
 
@@ -206,7 +206,7 @@ def msetex(ctx: Context, args: Args) -> int:
         if expire_at:  # Unlike SET, Redis reports the TTL first.
             ctx.notify(GENERIC_EVENT, "expire", key)
         ctx.notify(STRING_EVENT, "set", key)
-        if expire_at and expire_at <= ctx.now_ms:
+        if expire_at and ctx.has_passed(expire_at):
             ctx.notify(EXPIRED_EVENT, "expired", key)
     return 1
 

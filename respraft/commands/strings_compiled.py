@@ -14,6 +14,7 @@ from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.database import PREFETCH_KEYS
 from respraft.keyspace.record import (
     HAS_TTL,
+    IMPORTED,
     STRING,
     VALUE_AT,
     encode_record,
@@ -48,7 +49,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
                 replies.append(None)
             elif stored[0] == STRING:  # Neither an expire time nor a reference.
                 replies.append(stored[VALUE_AT:])
-            elif stored[0] != STRING | HAS_TTL:
+            elif stored[0] | IMPORTED != STRING | HAS_TTL | IMPORTED:
                 return missing
             elif context.is_live(stored):
                 replies.append(stored[value_start(stored) :])

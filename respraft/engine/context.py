@@ -5,7 +5,8 @@ To refuse a command it raises ReplyError, and everything that it wrote is undone
 Context, one after the other, so a function must not keep it. It must not write while it iterates.
 
 * `now_ms` is the log's time for writes, and the read's own time for reads. A key has expired exactly when its
-  expire time is at or before `now_ms`. No method here shows an expired key.
+  expire time is at or before `now_ms`. No method here shows an expired key. Nothing expires for the
+  commands of an importer, so ask `has_passed` about an expire time.
 * A write is in memory only. Reads see the writes before them in the same log entry.
 * Keys are in the order of their places (`keyspace/record.py`), which is the same on every node.
 """
@@ -81,6 +82,7 @@ class Context:
         """The time for this command, in the log's time."""
         self.unix_time: Final = keyspace.unix_time
         """Converts each absolute time that a client sends or gets."""
+        self.imports: Final = keyspace.imports
         self.log_time_ms = 0
         self.database = 0
         """Number of the selected database, 0 to 15."""
@@ -130,6 +132,10 @@ class Context:
     def spend(self, elements: int) -> None:
         """Charge work before doing it; raise ReplyError past the limit. `budget` has the rarer charges."""
         self.budget.spend(elements)
+
+    def has_passed(self, expire_at: int) -> bool:
+        """Tell whether an expire time is over for this command."""
+        return expire_at <= self.now_ms and (expire_at <= 0 or not self.imports.is_writing)
 
     def next_revisions(self, count: int) -> Sequence[int]:
         """Return the revisions of the calls of a batch. The first one is `revision`."""
@@ -246,7 +252,7 @@ class Context:
         """
         data = self.data
         old = data.get(key)
-        if expire_at and expire_at <= self.now_ms:
+        if expire_at and self.has_passed(expire_at):
             data.put(key, None, old)
         elif len(value) > INLINE_BYTES_MAX:
             reference = data.create_value(value)
@@ -309,7 +315,7 @@ class Context:
             collection = kind(self.data, number, stored[value_start(stored) :])
             if number and number not in self._large.seen:
                 self._large.look(self.database, key, collection)
-            if isinstance(collection, Hash) and collection.first_expiry <= self.now_ms:
+            if isinstance(collection, Hash) and self.has_passed(collection.first_expiry):
                 if self.log_time_ms < self.now_ms:
                     raise ExpiryAhead
                 collection.hide(self.now_ms)
@@ -368,7 +374,7 @@ class Context:
     def set_expiry(self, key: bytes, expire_at: int) -> None:
         """Set or remove (NO_EXPIRE_TIME) an expire time. A time at or before now deletes the key."""
         record = self._found(key)
-        if expire_at and expire_at <= self.now_ms:
+        if expire_at and self.has_passed(expire_at):
             self.data.put(key, None, self.data.get(key))
         else:
             self._store(key, record.type, expire_at, record.value, record.reference)
@@ -406,7 +412,7 @@ class Context:
 
     def count(self) -> int:
         """Return the number of keys (DBSIZE). Expired keys that are not removed yet count, as in Redis."""
-        if self.log_time_ms < self.data.first_expiry <= self.now_ms:
+        if self.log_time_ms < self.data.next_expiry() <= self.now_ms:
             raise ExpiryAhead
         return self.data.count
 
@@ -457,7 +463,7 @@ class Context:
         if not stored[0] & EXPIRES:
             return True
         end = end_of_life(stored)
-        if end > self.now_ms:
+        if end > self.now_ms or self.imports.is_writing:
             return True
         if end > self.log_time_ms:
             raise ExpiryAhead
@@ -466,6 +472,7 @@ class Context:
     def _notify_change(self, data: Database, key: bytes, old: bytes | None, record: bytes | None) -> None:
         """Report that a key had expired before the present command changed it, or that the key is new."""
         overdue = old is not None and old[0] & EXPIRES != 0 and NO_EXPIRE_TIME < expiry_of(old) <= self.now_ms
+        overdue = overdue and not self.imports.is_writing
         if overdue:
             self.notify(EXPIRED_EVENT, "expired", key, database=self.keyspace.databases.index(data))
         if record is not None and (old is None or overdue):

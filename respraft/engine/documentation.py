@@ -24,6 +24,7 @@ from respraft.engine.definition import (
     Definition,
     Function,
     KeyRange,
+    Kind,
     MoreKeys,
     command,
 )
@@ -52,6 +53,8 @@ def own_command(
     flags: int,
     keys: KeyRange = NO_KEYS,
     more_keys: MoreKeys | None = None,
+    kind: Kind | None = None,
+    level: int = 1,
 ) -> Callable[[Function], Function]:
     """Define a command that Redis does not have. The first line of its docstring is its summary.
 
@@ -65,14 +68,21 @@ def own_command(
     def define(function: Function) -> Function:
         documentation: dict[str, Any] = {
             "summary": (inspect.getdoc(function) or "").partition("\n")[0].rstrip("."),
-            "since": "0.1.0",
+            "since": f"0.{level}.0",
             "group": group,
             "complexity": complexity,
         }
         if arguments:
             documentation["arguments"] = list(arguments)
         return command(
-            name, arity=arity, flags=flags, keys=keys, more_keys=more_keys, documentation=documentation
+            name,
+            arity=arity,
+            flags=flags,
+            keys=keys,
+            more_keys=more_keys,
+            kind=kind,
+            level=level,
+            documentation=documentation,
         )(function)
 
     return define

@@ -36,7 +36,7 @@ SHOWN_CALLS_MAX: Final = 10_000
 SHOWN_BYTES_MAX: Final = 1 << 20
 """MONITOR shows only the first calls of a long script, because the event loop formats them at once."""
 
-_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
+_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT")
 _WRAPPER_ARGUMENTS: Final = 3
 
 _DROPPED: Final = {

@@ -365,6 +365,10 @@ class KeyspaceMachine:
         node = full_node(self._keyspace.shortages, log_time_ms)
         return () if node is None else (int(node),)
 
+    def imports(self) -> int:
+        """Return how many imports hold the TTLs of their keys."""
+        return len(self._keyspace.imports.leases)
+
     def reported_disks(self) -> list[int]:
         """Return the nodes for which `is_disk_full` holds, also if their reports have expired."""
         return [int(name) for name in self._keyspace.shortages.names() if name.isdigit()]

@@ -14,12 +14,15 @@ from itertools import islice
 from typing import Final
 
 from respraft.keyspace.budget import RowBudget
+from respraft.keyspace.imports import Imports
 from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
     EXPIRY,
     HAS_REFERENCE,
     HAS_TTL,
+    IMPORT_MARK,
+    IMPORTED,
     INLINE_BYTES_MAX,
     NEVER,
     NO_EXPIRE_TIME,
@@ -37,9 +40,11 @@ from respraft.keyspace.record import (
     encode_strings,
     end_of_life,
     expiry_of,
+    imported_at,
     index_expiry,
     index_key,
     index_placed,
+    index_reference,
     index_rows,
     place_start,
     placed,
@@ -147,6 +152,7 @@ class Database:
         "expiring",
         "first_entry",
         "first_expiry",
+        "imports",
         "number",
         "on_put",
         "records",
@@ -165,6 +171,7 @@ class Database:
         settings: Settings,
         budget: RowBudget,
         removals: Removals,
+        imports: Imports,
     ) -> None:
         """Open a database.
 
@@ -177,6 +184,7 @@ class Database:
             settings: For the values. All databases have the same.
             budget: Gets the charges for rows.
             removals: Gets the keys that `put` deletes. All databases have the same.
+            imports: Says which keys do not expire. All databases have the same.
         """
         self._store = store
         self._tally = tally
@@ -188,6 +196,7 @@ class Database:
         self.settings = settings
         self.budget = budget
         self.removals = removals
+        self.imports = imports
         self.records = self._rows(RECORDS)
         """By key."""
         self.expiries = self._rows(EXPIRY)
@@ -245,6 +254,8 @@ class Database:
             self.records.delete(key)
             self.removals.note(self.number, key, revision_in(old))
         else:
+            if record[0] & EXPIRES and self.imports.is_writing:
+                record = bytes((record[0] | IMPORTED,)) + record[1:]
             self.records.put(key, record)
             self._tally.written_bytes += len(record)
         if self.on_put is not None:
@@ -302,6 +313,10 @@ class Database:
 
     # Expiry.
 
+    def next_expiry(self) -> int:
+        """Return a lower bound of the times at which `expire` has something to do."""
+        return self.imports.due_ms(self.number, self.first_expiry)
+
     def has_due(self, time_ms: int) -> bool:
         """Tell whether an expire time is at or before a time. `first_expiry` alone differs between nodes."""
         if time_ms < self.first_expiry:
@@ -315,7 +330,7 @@ class Database:
         """Yield the keys that expire up to a time, each with the time at which it does."""
         for entry, reference in self.expiries.items(self.first_entry, index_key(time_ms + 1, b"")):
             end = index_expiry(entry)
-            if reference == PARTS:
+            if index_reference(reference) == PARTS:
                 end = end_of_life(self.records.get(without_place(index_placed(entry))) or b"")
             if end <= time_ms:
                 yield end, without_place(index_placed(entry))
@@ -323,13 +338,17 @@ class Database:
     def expire(self, time_ms: int, keys_max: int) -> tuple[list[bytes], list[bytes]]:
         """Delete records whose expire time is at or before `time_ms`, after a look at up to `keys_max` keys.
 
-        The index has everything that is needed, so no record is read. This cannot be undone.
+        The index has everything that is needed, so no record is read. Keys that an import holds stay.
+        This cannot be undone.
 
         Returns:
             The keys of these records, and keys whose values have expired parts for the caller to remove.
         """
-        entries = list(islice(self.expiries.items(self.first_entry), keys_max + 1))
-        due = [entry for entry in entries[:keys_max] if index_expiry(entry[0]) <= time_ms]
+        imports = self.imports
+        passed, first_held = imports.passed.get(self.number, b""), imports.first_held()
+        entries = list(islice(self.expiries.items(max(self.first_entry, passed)), keys_max + 1))
+        seen = [entry for entry in entries[:keys_max] if index_expiry(entry[0]) <= time_ms]
+        due = [(entry, index_reference(value)) for entry, value in seen if imported_at(value) < first_held]
         deleted = {index_placed(entry): None for entry, reference in due if reference != PARTS}
         keys = list(map(without_place, deleted))
         with_parts = [entry for entry, _ in due if index_placed(entry) not in deleted]
@@ -340,7 +359,13 @@ class Database:
                 self.drop(reference)
         self.count -= len(deleted)
         self.expiring -= len(deleted)
-        self._begin_index_at(next(iter(with_parts + [entry for entry, _ in entries[len(due) :]]), None))
+        following = next(iter(with_parts + [entry for entry, _ in entries[len(seen) :]]), None)
+        if passed or len(due) < len(seen):
+            if seen:
+                passed = with_parts[0] if with_parts else seen[-1][0] + b"\0"
+            imports.advance(self.number, passed, following)
+            following = next(self.expiries.keys(self.first_entry), None)
+        self._begin_index_at(following)
         return keys, list(map(without_place, map(index_placed, with_parts)))
 
     # Large values.
@@ -486,6 +511,8 @@ class Database:
                 self._index_begins_before(entry)
             elif reference != before[entry]:
                 self.expiries.put(entry, reference)
+            if self.imports.passed:
+                self.imports.note(self.number, entry, is_held=reference.startswith(IMPORT_MARK))
         if old is not None and old[0] & HAS_TTL:
             self.expiring -= 1
         if record is not None and record[0] & HAS_TTL:
@@ -539,7 +566,9 @@ class Database:
         entries = [index_key(expiry_of(record), placed(key)) for key, record in expiring]
         self.expiries.create_many(entries, [reference_of(record) for _, record in expiring])
         self.expiring += len(entries)
-        self._index_begins_before(min(entries))
+        first = min(entries)
+        self._index_begins_before(first)
+        self.imports.note(self.number, first, is_held=False)
 
     def _index_begins_before(self, entry: bytes) -> None:
         if entry < self.first_entry or self.first_expiry == NEVER:

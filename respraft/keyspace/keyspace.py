@@ -19,6 +19,7 @@ from zlib import crc32
 from respraft.keyspace.budget import PINNED_BYTES_MAX, RowBudget
 from respraft.keyspace.database import Database
 from respraft.keyspace.hashes import remove_expired_fields
+from respraft.keyspace.imports import META_IMPORTS, Imports
 from respraft.keyspace.once_replies import OnceReplies
 from respraft.keyspace.record import (
     DATABASES,
@@ -122,6 +123,7 @@ class Keyspace:
         self.settings = Settings(self.meta(META_SETTINGS) or b"", self.journal, self._tally)
         self.unix_time: Final = UnixTime(self.meta(META_WALL_OFFSET))
         self.removals = Removals(self.meta(META_REMOVALS) or b"", self.journal)
+        self.imports: Final = Imports(self.meta(META_IMPORTS), self.journal, self._tally)
         self._by_number = [
             Database(
                 store,
@@ -132,6 +134,7 @@ class Keyspace:
                 self.settings,
                 self.budget if number < DATABASES else RowBudget(),
                 self.removals,
+                self.imports,
             )
             for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES)
         ]
@@ -174,9 +177,11 @@ class Keyspace:
         Returns:
             What was deleted in each database, by the number that clients use.
         """
+        if self.imports.end_lapsed(time_ms):
+            self._uncommitted = True
         expired = [Expired([], [], []) for _ in self.databases]
         for database, part in zip(self.databases, expired, strict=True):
-            if database.first_expiry <= time_ms and most > 0:
+            if database.next_expiry() <= time_ms and most > 0:
                 self._uncommitted = True
                 keys, hashes = database.expire(time_ms, most)
                 for key in keys:  # Their records were not read, so their revisions are not known.
@@ -232,7 +237,10 @@ class Keyspace:
         return self._store.get(META + key) if value is None else value
 
     def next_expiry(self) -> int | None:
-        """Return a lower bound of all expire times."""
+        """Return a lower bound of the times at which `expire` has something to do."""
+        leases = self.imports.leases
+        if leases:
+            return min([*leases.values(), *[database.next_expiry() for database in self.databases]])
         first = min([database.first_expiry for database in self.databases])
         return None if first == NEVER else first
 
@@ -402,6 +410,8 @@ class Keyspace:
             meta[META_REMOVALS] = removals
         if offset := self.unix_time.encode():
             meta[META_WALL_OFFSET] = offset
+        if imports := self.imports.encode():
+            meta[META_IMPORTS] = imports
         return meta
 
     def _hand_over(self) -> "Future[None]":

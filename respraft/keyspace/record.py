@@ -69,6 +69,12 @@ PARTS_EXPIRE: Final = 0x20
 PARTS: Final = b"p"
 """What the expiry index has for a key whose value has parts that expire, in place of a reference."""
 
+IMPORTED: Final = 0x10
+"""Bit of the first byte of a record that expires: an importer has written it (`imports.py`)."""
+
+IMPORT_MARK: Final = b"i"
+"""The values of such a record in the expiry index begin with this, and with the record's revision."""
+
 EXPIRES: Final = HAS_TTL | PARTS_EXPIRE
 """Bits of the records that expire, as a whole or in part."""
 
@@ -92,7 +98,7 @@ COUNTS: Final = b"n"
 META: Final = b"m"
 
 
-_TYPE: Final = 0x1F
+_TYPE: Final = 0x0F
 _REFERENCE_BYTES: Final = 9
 _EXPIRY_END: Final = 17
 
@@ -268,7 +274,19 @@ def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
     parts_expiry = parts_expiry_of(record)
     if parts_expiry < expire_at:
         rows[index_key(parts_expiry, placed_key)] = PARTS
+    if record[0] & IMPORTED:
+        return {entry: IMPORT_MARK + record[1:VALUE_AT] + value for entry, value in rows.items()}
     return rows
+
+
+def index_reference(value: bytes) -> bytes:
+    """Return the reference, or PARTS, in a value of the expiry index."""
+    return value[VALUE_AT:] if value.startswith(IMPORT_MARK) else value
+
+
+def imported_at(value: bytes) -> int:
+    """Return the revision at which an importer has written a value of the expiry index, or 0."""
+    return revision_in(value) if value.startswith(IMPORT_MARK) else 0
 
 
 def index_expiry(entry: bytes) -> int:

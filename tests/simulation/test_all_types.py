@@ -17,6 +17,7 @@ LEFT_OUT: Final = {
     "flushall": "It would delete the keys of the other databases, whose values the simulator knows.",
     **dict.fromkeys(("delex", "delifeq", "increx", "msetex"), _SEEDS),
     **dict.fromkeys(("xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"), _SEEDS),
+    **dict.fromkeys([f"raft.import|{name}" for name in ("begin", "renew", "run", "end")], _SEEDS),
     **dict.fromkeys(("eval", "evalsha", "script|load", "script|flush"), _SCRIPTS),
     **dict.fromkeys(
         ("fcall", "function|load", "function|delete", "function|flush", "function|restore"), _FUNCTIONS

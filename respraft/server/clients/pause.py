@@ -14,7 +14,9 @@ from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import HELD, Transaction
 from respraft.server.runtime.deferred import Deferred
 
-MAY_WRITE: Final = frozenset([b"EVAL", b"EVALSHA", b"FCALL", b"PFCOUNT", b"PUBLISH", b"SPUBLISH"])
+MAY_WRITE: Final = frozenset(
+    [b"EVAL", b"EVALSHA", b"FCALL", b"PFCOUNT", b"PUBLISH", b"SPUBLISH", b"RAFT.IMPORT|RUN"]
+)
 """Commands without the flag of writes that wait for the end of a pause of writes, too."""
 
 Check = Callable[[Args], Definition | ReplyError]

@@ -33,7 +33,7 @@ LOG_SHOWN: Final = 10
 
 _FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
 
-_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE")
+_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT|RUN")
 _WRAPPER_ARGUMENTS: Final = 3
 """These commands run the command that follows their first arguments."""
 

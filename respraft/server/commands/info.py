@@ -356,6 +356,7 @@ def _raft(server: ServerView) -> Fields:
         "clock_ms": status.clock_ms,
         "data_differs": _yes_or_no(status.data_differs),
         "unloadable_items": status.unloadable_items,
+        "imports": status.imports,
         "fsync_count": status.fsync_count,
         "fsync_max_microseconds": status.fsync_max_us,
         "fsync_avg_microseconds": status.fsync_avg_us,

@@ -378,6 +378,15 @@ def _data(cluster: Cluster) -> Iterator[str]:
         )
 
 
+def _imports(cluster: Cluster) -> Iterator[str]:
+    if count := max((node.imports for node in cluster.nodes if node.takes_part), default=0):
+        what = "An import is" if count == 1 else f"{count} imports are"
+        yield (
+            f"{what} running. Only the source expires the imported keys. This ends with `respraft import`, "
+            "or a minute after the cluster has last heard from it."
+        )
+
+
 def _long_reads(cluster: Cluster) -> Iterator[str]:
     for node in cluster.nodes:
         for read in node.long_commands:
@@ -486,6 +495,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _weak_nodes),
     (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
     (Weight.WARNING, _one_side),
+    (Weight.NOTE, _imports),
     (Weight.NOTE, _long_reads),
     (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),
     (Weight.NOTE, _upgrade),

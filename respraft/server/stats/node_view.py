@@ -98,6 +98,8 @@ class NodeView:
     """It refuses new connections."""
     host_problems: tuple[str, ...] = ()
     """Of `HOST_PROBLEMS`."""
+    imports: int = 0
+    """Running imports, whose keys only their sources expire."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""

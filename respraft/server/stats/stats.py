@@ -94,7 +94,11 @@ class Stats:
             self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
         )
         problems = ((DNS, RESOLVER.problems()), (MEMORY, shortage(self._node.config, self._host_bytes)))
-        return replace(status, host_problems=tuple(name for name, found in problems if found))
+        return replace(
+            status,
+            host_problems=tuple(name for name, found in problems if found),
+            imports=self._keyspace.imports() if self._keyspace else 0,
+        )
 
     def view(self) -> NodeView:
         """Return what this node reports about itself."""

@@ -144,6 +144,8 @@ class NodeStatus:
     """Also before the cluster has formed, when there are no members."""
     peer_tls: str = ""
     origin: int = 0
+    imports: int = 0
+    """Running imports, whose keys only their sources expire."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -274,6 +276,7 @@ def view_of(status: NodeStatus) -> NodeView:
         version=VERSION,
         data_differs=status.data_differs,
         unloadable_items=status.unloadable_items,
+        imports=status.imports,
         peers_down=tuple(member.id for member in status.members if not member.connected),
         long_commands=status.long_commands,
         link_failures=status.link_failures,

@@ -18,7 +18,7 @@ from tests.support.long_commands import apply_entry
 NOON_MS = 1_700_000_000_000
 """When the clock of a keyspace starts unless a test says otherwise."""
 
-OTHER_TYPE = 0x1E
+OTHER_TYPE = 0x0E
 """A record type that is no string, and none that will come."""
 
 

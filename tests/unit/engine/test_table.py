@@ -25,7 +25,7 @@ def name_of(definition: Definition) -> str:
 
 @pytest.mark.parametrize("definition", DEFINITIONS, ids=name_of)
 def test_a_definition_is_what_redis_publishes(definition: Definition) -> None:
-    if definition.documentation is not None or definition.name in (b"RAFT", b"SENTINEL"):
+    if definition.documentation is not None or definition.name in (b"RAFT", b"RAFT.IMPORT", b"SENTINEL"):
         assert definition.full_name not in published()
         return
     facts = published()[definition.full_name]

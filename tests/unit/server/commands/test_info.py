@@ -190,6 +190,7 @@ def test_the_raft_section_has_the_names_of_redisraft() -> None:
         "raft_stall": "no",
         "raft_data_differs": "no",
         "raft_unloadable_items": "0",
+        "raft_imports": "0",
         "raft_clock_ms": "1700000000123",
         "raft_fsync_count": "30",
         "raft_fsync_max_microseconds": "900",
