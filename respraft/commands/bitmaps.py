@@ -59,18 +59,15 @@ def getbit(ctx: Context, args: Args) -> int:
 @command("BITCOUNT", arity=-2, flags=READONLY, keys=FIRST)
 def bitcount(ctx: Context, args: Args) -> int:
     """Return how many bits are set."""
+    # Redis 7.0 looks at the key before the range, and at the unit last.
+    parsed = _parse_counted(args) if ctx.compat.redis_7_4 else None
     if not ctx.exists(args[1]):
         return 0
     length = ctx.string_length(args[1])
-    if len(args) == 2:
-        start, end = 0, 8 * length
-    elif len(args) in (4, 5):
-        first, last = parse_int64(args[2]), parse_int64(args[3])
-        if first < 0 and last < 0 and first > last:
-            return 0
-        start, end = _range(first, last, length, in_bits=len(args) == 5 and _counts_bits(args[4]))
-    else:
-        raise syntax_error()
+    first, last, in_bits = parsed or _parse_counted(args, checks_unit=False)
+    if last < first < 0:
+        return 0
+    start, end = _range(first, last, length, in_bits=in_bits)
     ctx.budget.spend_more(max(0, end - start) // COUNTED_BITS_PER_ELEMENT)
     parts = ctx.string_parts(args[1], start >> 3, (end + 7) >> 3)
     return sum(_masked(offset, part, start, end).bit_count() for offset, part in parts)
@@ -83,16 +80,13 @@ def bitpos(ctx: Context, args: Args) -> int:
     if wanted not in (0, 1):
         raise ReplyError("ERR", "The bit argument must be 1 or 0.")
     key = args[1]
+    parsed = _parse_searched(args) if ctx.compat.redis_7_4 else None  # Redis 7.0 looks at the key first.
     if not ctx.exists(key):
         return -wanted
     length = ctx.string_length(key)
-    if len(args) > 6:
-        raise syntax_error()
-    first = parse_int64(args[3]) if len(args) > 3 else 0
-    in_bits = len(args) == 6 and _counts_bits(args[5])
-    last = parse_int64(args[4]) if len(args) > 4 else -1
+    first, last, in_bits = parsed or _parse_searched(args)
     start, end = _range(first, last, length, in_bits=in_bits)
-    if start >= end:
+    if start >= end or (not length and ctx.compat.redis_7_4):
         return -1
     found = _first_set(ctx, key, start, end) if wanted else _first_clear(ctx, key, start, end)
     if found is not None:
@@ -205,6 +199,25 @@ def _parse_offset(text: bytes, field_bits: int = 0) -> int:
     if not 0 <= offset >> 3 < STRING_BYTES_MAX:
         raise ReplyError("ERR", "bit offset is not an integer or out of range")
     return offset
+
+
+def _parse_counted(args: Args, *, checks_unit: bool = True) -> tuple[int, int, bool]:
+    """Return the range of BITCOUNT, and whether it counts bits. `checks_unit`: also if it is empty."""
+    if len(args) == 2:
+        return 0, -1, False
+    if len(args) not in (4, 5):
+        raise syntax_error()
+    first, last = parse_int64(args[2]), parse_int64(args[3])
+    return first, last, len(args) == 5 and (checks_unit or not last < first < 0) and _counts_bits(args[4])
+
+
+def _parse_searched(args: Args) -> tuple[int, int, bool]:
+    """Return the range of BITPOS, and whether it counts bits."""
+    if len(args) > 6:
+        raise syntax_error()
+    first = parse_int64(args[3]) if len(args) > 3 else 0
+    in_bits = len(args) == 6 and _counts_bits(args[5])
+    return first, parse_int64(args[4]) if len(args) > 4 else -1, in_bits
 
 
 def _counts_bits(unit: bytes) -> bool:

@@ -1,7 +1,7 @@
-"""Hash field expiry: HEXPIRE, HTTL, HPERSIST and the rest, with the replies of Valkey 9.
+"""Hash field expiry: HEXPIRE, HTTL, HPERSIST and the rest. A field has expired once its time is reached.
 
-Redis has most of these commands since 7.4, with other error texts. A field has expired once its expire time
-is reached.
+HGETEX, HSETEX and HGETDEL, which Redis 7.4 lacks, have the replies of Valkey 9. So have the other commands
+without `Compat.redis_7_4`.
 """
 
 from typing import Final
@@ -16,6 +16,7 @@ from respraft.commands.expiry import (
     parse_options,
     to_seconds,
 )
+from respraft.engine.arguments import parse_from
 from respraft.engine.context import Context
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import HASH_EVENT
@@ -30,6 +31,9 @@ _REFUSED: Final = 0
 _DONE: Final = 1
 _DELETED: Final = 2
 """The expire time is not in the future, so the field is deleted."""
+
+_LATEST_MS: Final = (1 << 46) - 1
+"""The latest expire time of a field in Redis, in the year 4199."""
 
 _SET_OPTIONS: Final = (b"NX", b"XX", b"FNX", b"FXX", b"KEEPTTL")
 """Options of HSETEX. The first four: set only if the key, or all fields, are missing or present."""
@@ -62,9 +66,7 @@ def hpexpireat(ctx: Context, args: Args) -> list[int]:
 @command("HPERSIST", arity=-5, flags=WRITE | FAST, keys=FIRST, work=22, work_each=18)
 def hpersist(ctx: Context, args: Args) -> list[int]:
     """Remove the TTL of fields. Return what happened to each field."""
-    fields = _parse_fields(args, 2)
-    ctx.spend(len(fields))
-    changed = ctx.open(Hash, args[1])
+    changed, fields = _open_with_fields(ctx, args)
     replies = []
     for field in fields:
         reply = _expiry(changed, field)
@@ -79,8 +81,8 @@ def hpersist(ctx: Context, args: Args) -> list[int]:
 
 @command("HTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def httl(ctx: Context, args: Args) -> list[int]:
-    """Return the TTL of each field in seconds, rounded to the nearest."""
-    return [to_seconds(left) for left in hpttl(ctx, args)]
+    """Return the TTL of each field in seconds, rounded up."""
+    return _in_seconds(ctx, hpttl(ctx, args))
 
 
 @command("HPTTL", arity=-5, flags=READONLY | FAST, keys=FIRST)
@@ -91,8 +93,8 @@ def hpttl(ctx: Context, args: Args) -> list[int]:
 
 @command("HEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
 def hexpiretime(ctx: Context, args: Args) -> list[int]:
-    """Return the expire time of each field, in seconds, rounded to the nearest."""
-    return [to_seconds(expire_at) for expire_at in hpexpiretime(ctx, args)]
+    """Return the expire time of each field, in seconds, rounded up."""
+    return _in_seconds(ctx, hpexpiretime(ctx, args))
 
 
 @command("HPEXPIRETIME", arity=-5, flags=READONLY | FAST, keys=FIRST)
@@ -102,10 +104,26 @@ def hpexpiretime(ctx: Context, args: Args) -> list[int]:
 
 
 def _expiries(ctx: Context, args: Args) -> list[int]:
-    fields = _parse_fields(args, 2, refusal=syntax_error())
-    ctx.spend(len(fields))
-    found = ctx.open(Hash, args[1])
+    found, fields = _open_with_fields(ctx, args, syntax_error())
     return [_expiry(found, field) for field in fields]
+
+
+def _in_seconds(ctx: Context, times_ms: list[int]) -> list[int]:
+    if not ctx.compat.redis_7_4:
+        return list(map(to_seconds, times_ms))
+    return [each if each < 0 else (each + 999) // 1000 for each in times_ms]
+
+
+def _open_with_fields(
+    ctx: Context, args: Args, refusal: ReplyError | None = None
+) -> tuple[Hash, list[bytes]]:
+    """Return hash and fields of a command that has no other arguments. `refusal`: see `_parse_fields`."""
+    if ctx.compat.redis_7_4:
+        found = ctx.open(Hash, args[1])
+        return found, _counted_fields(ctx, args, 2, "Number of fields must be a positive integer")
+    fields = _parse_fields(args, 2, refusal=refusal)
+    ctx.spend(len(fields))
+    return ctx.open(Hash, args[1]), fields
 
 
 @command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
@@ -178,12 +196,19 @@ def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
 
 def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]:
     """Do what HEXPIRE does, with a time in any unit."""
-    at = _find_fields(args, 3)
-    conditions = parse_conditions(args[3:at])
-    fields = _parse_fields(args, at)
-    expire_at = _parse_expiry(ctx, args[2], unit, command)
-    ctx.spend(len(fields))
-    changed = ctx.open(Hash, args[1])
+    if ctx.compat.redis_7_4:
+        changed = ctx.open(Hash, args[1])
+        expire_at = _parse_limited_expiry(ctx, args[2], unit, command)
+        at = 4 if args[3].upper() in (b"NX", b"XX", b"GT", b"LT") else 3
+        conditions = parse_conditions(args[3:at])
+        fields = _counted_fields(ctx, args, at, "Parameter `numFields` should be greater than 0")
+    else:
+        at = _find_fields(args, 3)
+        conditions = parse_conditions(args[3:at])
+        fields = _parse_fields(args, at)
+        expire_at = _parse_expiry(ctx, args[2], unit, command)
+        ctx.spend(len(fields))
+        changed = ctx.open(Hash, args[1])
     replies = []
     for field in fields:
         current = _expiry(changed, field)
@@ -194,7 +219,8 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
         else:
             replies.append(_set_expiry(ctx, changed, field, expire_at))
     if max(replies) > _REFUSED:
-        ctx.save(args[1], changed, HASH_EVENT, _event(ctx, expire_at))
+        is_deletion = ctx.compat.redis_7_4 and _DELETED in replies
+        ctx.save(args[1], changed, HASH_EVENT, "hdel" if is_deletion else _event(ctx, expire_at))
     return replies
 
 
@@ -225,6 +251,27 @@ def _allows(flags: set[bytes], changed: Hash, fields: list[bytes]) -> bool:
         return False
     there = [changed.get(field) is not None for field in fields]
     return not (b"FNX" in flags and any(there)) and not (b"FXX" in flags and not all(there))
+
+
+def _counted_fields(ctx: Context, args: Args, at: int, if_not_positive: str) -> list[bytes]:
+    """Return and charge what follows FIELDS numfields at a position, with the errors of Redis 7.4."""
+    if args[at].upper() != b"FIELDS":
+        raise ReplyError("ERR", "Mandatory argument FIELDS is missing or not at the right position")
+    fields = args[at + 2 :]
+    if parse_from(args[at + 1], 1, if_not_positive) != len(fields):
+        raise ReplyError("ERR", "The `numfields` parameter must match the number of arguments")
+    ctx.spend(len(fields))
+    return fields
+
+
+def _parse_limited_expiry(ctx: Context, amount: bytes, unit: TimeUnit, command: str) -> int:
+    """Do what `_parse_expiry` does, with the limit and the errors of Redis 7.4."""
+    given = parse_int64(amount)
+    if given < 0:
+        raise ReplyError("ERR", "invalid expire time, must be >= 0")
+    if given * unit.scale + (ctx.unix_time.from_log(ctx.now_ms) if unit.relative else 0) > _LATEST_MS:
+        raise invalid_expire_time(command)
+    return unit.expire_at(ctx, given, command)
 
 
 def _parse_fields(

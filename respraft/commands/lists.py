@@ -9,7 +9,7 @@ from respraft.engine.arguments import (
     parse_pop_options,
     slice_of,
 )
-from respraft.engine.blocking import parse_timeout, waits_for
+from respraft.engine.blocking import check_seconds, waits_for
 from respraft.engine.context import Context
 from respraft.engine.definition import (
     ALL_BUT_LAST,
@@ -27,7 +27,7 @@ from respraft.engine.definition import (
     counted,
 )
 from respraft.engine.effects import LIST_EVENT
-from respraft.engine.numbers import parse_int64
+from respraft.engine.numbers import INT64_MAX, parse_int64, parse_int64_within
 from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.lists import CHUNK_ELEMENTS_MAX, List, Spend, spend_nothing
 from respraft.keyspace.record import LIST
@@ -123,7 +123,7 @@ def lrange(ctx: Context, args: list[bytes]) -> Reply:
 @command("LPOS", arity=-3, flags=READONLY, keys=FIRST)
 def lpos(ctx: Context, args: list[bytes]) -> int | list[int] | None:
     """LPOS key element [RANK rank] [COUNT matches] [MAXLEN length]."""
-    rank, count, most = _parse_lpos_options(args)
+    rank, count, most = _parse_lpos_options(ctx, args)
     found = ctx.open(List, args[1])
     most = min(most or len(found), len(found))
     spend = _begin_search(ctx, most)
@@ -176,7 +176,7 @@ def linsert(ctx: Context, args: list[bytes]) -> int:
 @command("LREM", arity=4, flags=WRITE, keys=FIRST, work=5)
 def lrem(ctx: Context, args: list[bytes]) -> int:
     """LREM key count element."""
-    count = parse_int64(args[2])
+    count = _parse_directed(ctx, args[2])
     changed = ctx.open(List, args[1])
     spend = _begin_search(ctx, len(changed))
     most = min(abs(count), len(changed)) if count else len(changed)
@@ -251,7 +251,7 @@ def brpop(ctx: Context, args: list[bytes]) -> list[bytes] | NullArray:
 )
 def blmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]] | NullArray:
     """BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]."""
-    parse_timeout(args[1])
+    check_seconds(ctx, args[1])
     return lmpop(ctx, args[1:])
 
 
@@ -266,7 +266,7 @@ def blmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]] | NullA
 )
 def brpoplpush(ctx: Context, args: list[bytes]) -> bytes | None:
     """BRPOPLPUSH source destination timeout."""
-    parse_timeout(args[3])
+    check_seconds(ctx, args[3])
     return rpoplpush(ctx, args)
 
 
@@ -282,13 +282,13 @@ def brpoplpush(ctx: Context, args: list[bytes]) -> bytes | None:
 def blmove(ctx: Context, args: list[bytes]) -> bytes | None:
     """BLMOVE source destination LEFT | RIGHT LEFT | RIGHT timeout."""
     sides = [_is_front(arg) for arg in args[3:5]]
-    parse_timeout(args[5])
+    check_seconds(ctx, args[5])
     return _move(ctx, args[1], args[2], from_front=sides[0], to_front=sides[1])
 
 
 def _pop_first(ctx: Context, args: list[bytes], *, front: bool) -> list[bytes] | NullArray:
     """Pop an element of the first list that has one; return its key and the element."""
-    parse_timeout(args[-1])
+    check_seconds(ctx, args[-1])
     ctx.spend(len(args))
     return pop_first(ctx, args[1:-1], front=front) or NULL_ARRAY
 
@@ -346,7 +346,12 @@ def _is_front(arg: bytes) -> bool:
     return side == b"LEFT"
 
 
-def _parse_lpos_options(args: list[bytes]) -> tuple[int, int | None, int]:
+def _parse_directed(ctx: Context, text: bytes) -> int:
+    """Return a number whose sign says from which end to search."""
+    return parse_int64_within(text, -INT64_MAX, INT64_MAX) if ctx.compat.redis_7_4 else parse_int64(text)
+
+
+def _parse_lpos_options(ctx: Context, args: list[bytes]) -> tuple[int, int | None, int]:
     """Return rank, count and length: how many elements are compared.
 
     The count is 0 for all matches, and None if the command asks for one match. The length is 0 for all
@@ -358,7 +363,7 @@ def _parse_lpos_options(args: list[bytes]) -> tuple[int, int | None, int]:
         if at + 1 == len(args) or option not in (b"RANK", b"COUNT", b"MAXLEN"):
             raise syntax_error()
         if option == b"RANK":
-            rank = parse_int64(args[at + 1])
+            rank = _parse_directed(ctx, args[at + 1])
             if rank == 0:
                 raise ReplyError("ERR", _RANK_ZERO)
         elif option == b"COUNT":

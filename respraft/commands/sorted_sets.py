@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.keys import remove_all, scan_elements
 from respraft.engine.arguments import parse_pop_count, parse_pop_options
-from respraft.engine.blocking import parse_timeout, waits_for
+from respraft.engine.blocking import check_seconds, waits_for
 from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
 from respraft.engine.context import Context
 from respraft.engine.definition import (
@@ -208,7 +208,7 @@ def bzpopmax(ctx: Context, args: list[bytes]) -> list[bytes | float] | NullArray
 )
 def bzmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[tuple[bytes, float]]] | NullArray:
     """BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]."""
-    parse_timeout(args[1])
+    check_seconds(ctx, args[1])
     return zmpop(ctx, args[1:])
 
 
@@ -308,7 +308,7 @@ def _pop(ctx: Context, args: list[bytes], *, lowest: bool) -> list[bytes | float
 
 def _pop_first(ctx: Context, args: list[bytes], *, lowest: bool) -> list[bytes | float] | NullArray:
     """Pop a member of the first sorted set that has one; return its key, the member and its score."""
-    parse_timeout(args[-1])
+    check_seconds(ctx, args[-1])
     ctx.spend(len(args))
     for key in args[1:-1]:
         changed = ctx.open(SortedSet, key)

@@ -65,15 +65,20 @@ def _read_group(ctx: Context, group: Group) -> GroupValue:
     ]
     seen_ms = {consumer.name: unix_ms(consumer.seen_ms) for consumer in consumers}
     released = [Released(entry.id, entry.deliveries) for entry in group.released_entries()]
-    return GroupValue(group.name, group.last_id, group.entries_read, pending, seen_ms, released)
+    active_ms = {each.name: unix_ms(each.active_ms) for each in consumers if each.active_ms != each.seen_ms}
+    return GroupValue(group.name, group.last_id, group.entries_read, pending, seen_ms, released, active_ms)
 
 
 def _create_group(ctx: Context, stream: Stream, value: GroupValue) -> None:
-    read = stream.entries_up_to(value.last_id) if value.entries_read is None else value.entries_read
+    as_7_4, read = ctx.compat.redis_7_4, value.entries_read
+    if read is None:
+        read = stream.entries_up_to(value.last_id, as_7_4=as_7_4)
     group = stream.create_group(value.name, value.last_id, read)
     assert group is not None, "no group comes twice"
     log_ms = ctx.unix_time.to_log
     consumers = {name: group.create_consumer(name, log_ms(seen)) for name, seen in value.consumers.items()}
+    for name, active_ms in value.active.items() if as_7_4 else ():
+        consumers[name].active_ms = log_ms(active_ms)
     for entry in value.pending:
         group.assign(entry.id, consumers[entry.consumer], log_ms(entry.delivered_ms), entry.deliveries)
     if value.released:

@@ -3,7 +3,7 @@
 from typing import Any, Final, NamedTuple
 
 from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
-from respraft.commands.stream_reads import active_consumer, save_deliveries
+from respraft.commands.stream_reads import active_consumer, save_deliveries, seen_consumer
 from respraft.commands.streams import entry_reply, find_stream, parse_positive
 from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
@@ -106,7 +106,7 @@ def xgroup_createconsumer(ctx: Context, args: Args) -> int:
     _, group = _open_group(ctx, args)
     if group.consumer(args[4]) is not None:
         return 0
-    active_consumer(ctx, args[2], group, args[4])
+    seen_consumer(ctx, args[2], group, args[4])
     group.save()
     return 1
 
@@ -212,6 +212,8 @@ def xclaim(ctx: Context, args: Args) -> list[Any]:
     ctx.spend(len(ids))
     spend_on_nodes(ctx, stream, 1 + len(ids))
     group.last_id = max(group.last_id, claim.last_id)
+    if ctx.compat.redis_7_4:
+        seen_consumer(ctx, args[1], group, args[3])
     claimed: list[Any] = []
     for entry_id in ids:
         fields = stream.get(entry_id)
@@ -260,7 +262,9 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
         else:
             consumer = active_consumer(ctx, args[1], group, args[3])
             claimed.append(_claim(ctx, group, consumer, pending.id, fields, pending, claim))
-    if found:
+    if ctx.compat.redis_7_4:
+        seen_consumer(ctx, args[1], group, args[3])
+    if found or ctx.compat.redis_7_4:
         save_deliveries(ctx, args[1], group, len(found))
     return [format_id(cursor), claimed, deleted]
 

@@ -12,7 +12,7 @@ from respraft.engine.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
 from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
-from respraft.keyspace.stream_groups import Group
+from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import UNKNOWN_COUNT, Stream
 from respraft.resp.errors import no_such_key, wrong_subcommand
@@ -78,7 +78,7 @@ def xinfo_groups(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
             b"pending": group.pending,
             b"last-delivered-id": format_id(group.last_id),
             b"entries-read": _entries_read(group),
-            b"lag": stream.lag(group),
+            b"lag": stream.lag(group, as_7_4=ctx.compat.redis_7_4),
         }
         for group in groups
     ]
@@ -96,6 +96,7 @@ def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
             b"name": consumer.name,
             b"pending": consumer.pending,
             b"idle": max(0, ctx.now_ms - consumer.seen_ms),
+            **({b"inactive": _inactive_ms(ctx, consumer)} if ctx.compat.redis_7_4 else {}),
         }
         for consumer in group.all_consumers()
     ]
@@ -130,6 +131,10 @@ def _describe_producers(ctx: Context, producers: Producers) -> dict[bytes, int]:
     }
 
 
+def _inactive_ms(ctx: Context, consumer: Consumer) -> int:
+    return NEVER_ACTIVE if consumer.active_ms == NEVER_ACTIVE else max(0, ctx.now_ms - consumer.active_ms)
+
+
 def _entries_read(group: Group) -> int | None:
     return None if group.entries_read == UNKNOWN_COUNT else group.entries_read
 
@@ -155,6 +160,7 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
             {
                 b"name": consumer.name,
                 b"seen-time": unix_ms(consumer.seen_ms),
+                **({b"active-time": unix_ms(consumer.active_ms)} if ctx.compat.redis_7_4 else {}),
                 b"pel-count": consumer.pending,
                 b"pending": own,
             }
@@ -163,7 +169,7 @@ def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[
         b"name": group.name,
         b"last-delivered-id": format_id(group.last_id),
         b"entries-read": _entries_read(group),
-        b"lag": stream.lag(group),
+        b"lag": stream.lag(group, as_7_4=ctx.compat.redis_7_4),
         b"pel-count": group.pending,
         **({b"nacked-count": group.released} if group.released else {}),
         b"pending": pending,

@@ -7,7 +7,8 @@ from typing import Any, Final, NamedTuple
 
 from respraft.commands.stream_ids import format_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
-from respraft.engine.blocking import Waits
+from respraft.compat import CURRENT, Compat
+from respraft.engine.blocking import Waits, check_timeout
 from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
 from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
@@ -15,7 +16,7 @@ from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, 
 from respraft.engine.effects import PENDING_CHANGED, STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
-from respraft.keyspace.stream_groups import Consumer, Group, Pending, idle_since
+from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group, Pending, idle_since
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, NullArray, PairMap
@@ -35,6 +36,7 @@ class _Options(NamedTuple):
     """NOACK: the entries do not become pending."""
     idle_ms: int | None
     """CLAIM: pending entries come first that have been idle for so long."""
+    block_ms: int
     keys: list[bytes]
     ids: list[bytes]
 
@@ -64,8 +66,9 @@ def _for_keys(args: Args, places: Sequence[int], count: int) -> Args:
 
 
 def _id_after(args: Args, place: int, count: int) -> bytes:
-    """Return the id that XREAD has for a key. Its first attempt has replaced `$` and `+`."""
-    return parse_id(args[place - count])
+    """Return the id that XREAD has for a key. Its first attempt has replaced `$`."""
+    text = args[place - count]
+    return LOWEST_ID if text == b"+" else parse_id(text)
 
 
 def _block_timeout(args: Args, lengths: dict[bytes, int] = _OPTION_LENGTHS) -> float | None:
@@ -94,9 +97,10 @@ def _delivered_count(args: Args) -> int:
     return (options.most or INT64_MAX) if only_new else 0
 
 
-def _group_of(args: Args) -> bytes:
-    """Return the group of XREADGROUP."""
-    return _parse_options(args, in_group=True).group
+def _group_of(args: Args) -> tuple[bytes, bytes]:
+    """Return group and consumer of XREADGROUP."""
+    options = _parse_options(args, in_group=True)
+    return options.group, options.consumer
 
 
 def _idle_of(args: Args) -> int | None:
@@ -114,14 +118,11 @@ def _idle_of(args: Args) -> int | None:
         _block_timeout, STREAM, _read_count, _for_keys, after=_id_after, earlier_timeout=_earlier_timeout
     ),
     work=10,
-    differs=True,
 )
 def xread(ctx: Context, args: Args) -> PairMap | NullArray:
-    """Return newer entries of streams, or block.
-
-    The id `+` of Redis 7.4 means the last entry, but not in a transaction or script that writes.
-    """
-    options = _parse_options(args, in_group=False, knows_claim=ctx.compat.stream_options)
+    """Return newer entries of streams, or block."""
+    options = _parse_options(args, in_group=False, compat=ctx.compat)
+    check_timeout(ctx, options.block_ms)
     wanted: list[tuple[bytes, Stream, bytes]] = []
     last_ids: list[bytes] = []
     for key, text in zip(options.keys, options.ids, strict=True):
@@ -145,8 +146,11 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
             found.append((key, list(map(entry_reply, entries))))
     if found:
         return PairMap(found)
-    # `$` and `+` mean the end of the stream when the command arrived, however long its client is blocked.
-    ids = [format_id(last_id) for last_id in last_ids]
+    # `$` means the end of the stream when the command arrived, however long its client is blocked.
+    ids = [
+        text if text == b"+" and ctx.compat.redis_7_4 else format_id(last_id)
+        for text, last_id in zip(options.ids, last_ids, strict=True)
+    ]
     return Later([*args[: -len(ids)], *ids])
 
 
@@ -169,7 +173,8 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
 def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
     """Deliver new entries to a consumer of a group, or return those that are pending for it."""
     ctx.spend(GROUP_ELEMENTS)
-    options = _parse_options(args, in_group=True, knows_claim=ctx.compat.stream_options)
+    options = _parse_options(args, in_group=True, compat=ctx.compat)
+    check_timeout(ctx, options.block_ms)
     starts = [
         _parse_group_id(ctx, key, options.group, text)
         for key, text in zip(options.keys, options.ids, strict=True)
@@ -182,24 +187,38 @@ def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
             read = _deliver if options.idle_ms is None else _claim_and_deliver
             entries = read(ctx, key, stream, group, options)
             if not entries:
+                if ctx.compat.redis_7_4:
+                    ctx.spend(PENDING_ELEMENTS)
+                    seen_consumer(ctx, key, group, options.consumer)
+                    group.save()
                 continue
         else:
             if options.idle_ms is not None:  # As in Redis, the later keys have no CLAIM either.
                 options = options._replace(idle_ms=None)
-            consumer = active_consumer(ctx, key, group, options.consumer)
+            consumer = seen_consumer(ctx, key, group, options.consumer)
             entries = _pending(ctx, stream, group, consumer, next_id(after) or HIGHEST_ID, options.most)
         save_deliveries(ctx, key, group, len(entries))
         found.append((key, entries))
     return PairMap(found) if found else NULL_ARRAY
 
 
-def active_consumer(ctx: Context, key: bytes, group: Group, name: bytes) -> Consumer:
-    """Return a consumer that reads or claims entries now. It is created if need be."""
+def seen_consumer(ctx: Context, key: bytes, group: Group, name: bytes) -> Consumer:
+    """Return a consumer that tries to read or to claim entries now. It is created if need be."""
     consumer = group.consumer(name)
     if consumer is None:
         consumer = group.create_consumer(name, ctx.now_ms)
+        consumer.active_ms = NEVER_ACTIVE
         ctx.notify(STREAM_EVENT, "xgroup-createconsumer", key)
     consumer.seen_ms = ctx.now_ms
+    if not ctx.compat.redis_7_4:  # Redis 7.0 has only one time.
+        consumer.active_ms = ctx.now_ms
+    return consumer
+
+
+def active_consumer(ctx: Context, key: bytes, group: Group, name: bytes) -> Consumer:
+    """Do what `seen_consumer` does, for a consumer that gets pending entries."""
+    consumer = seen_consumer(ctx, key, group, name)
+    consumer.active_ms = ctx.now_ms
     return consumer
 
 
@@ -265,9 +284,12 @@ def _deliver(ctx: Context, key: bytes, stream: Stream, group: Group, options: _O
     start = next_id(group.last_id)
     entries = [] if start is None else take_entries(ctx, stream.entries(start), options.most)
     if entries:
-        consumer = active_consumer(ctx, key, group, options.consumer)
+        consumer = (seen_consumer if options.acknowledged else active_consumer)(
+            ctx, key, group, options.consumer
+        )
+        as_7_4 = ctx.compat.redis_7_4
         for entry_id, _ in entries:
-            stream.deliver(group, entry_id)
+            stream.deliver(group, entry_id, as_7_4=as_7_4)
             if not options.acknowledged:
                 group.assign(entry_id, consumer, ctx.now_ms, 1)
     return list(map(entry_reply, entries))
@@ -311,8 +333,7 @@ def _open_group(ctx: Context, key: bytes, name: bytes) -> tuple[Stream, Group]:
 
 def _parse_read_id(ctx: Context, stream: Stream | None, text: bytes) -> bytes:
     """Return the id behind which XREAD begins."""
-    # Log entries refuse `+` at every feature level.
-    last = text == b"+" and not ctx.is_write
+    last = text == b"+" and (ctx.compat.redis_7_4 or not ctx.is_write)
     if text != b"$" and not last:
         return parse_id(text)
     if stream is None:
@@ -324,19 +345,20 @@ def _parse_read_id(ctx: Context, stream: Stream | None, text: bytes) -> bytes:
 def _parse_group_id(ctx: Context, key: bytes, group: bytes, text: bytes) -> bytes:
     """Return the id after which XREADGROUP begins, or _NEW."""
     _open_group(ctx, key, group)
-    if text == b"$":
+    if text == b"$" or (text == b"+" and ctx.compat.redis_7_4):
+        sign = text.decode()
         raise ReplyError(
             "ERR",
-            "The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this "
-            "consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just "
-            "return an empty result set.",
+            f"The {sign} ID is meaningless in the context of XREADGROUP: you want to read the history of "
+            f"this consumer by specifying a proper ID, or use the > ID to get new messages. The {sign} ID "
+            "would just return an empty result set.",
         )
     return _NEW if text == b">" else parse_id(text)
 
 
-def _parse_options(args: Args, *, in_group: bool, knows_claim: bool = True) -> _Options:
+def _parse_options(args: Args, *, in_group: bool, compat: Compat = CURRENT) -> _Options:
     """Read the options of XREAD or XREADGROUP."""
-    count = 0
+    count = block_ms = 0
     names: list[bytes] = []
     acknowledged = False
     idle_ms: int | None = None
@@ -346,7 +368,7 @@ def _parse_options(args: Args, *, in_group: bool, knows_claim: bool = True) -> _
         if option == b"STREAMS" and left:
             break
         if option == b"BLOCK" and left:
-            _parse_block(args[at + 1])
+            block_ms = _parse_block(args[at + 1])
         elif option == b"COUNT" and left:
             count = max(0, parse_int64(args[at + 1]))
         elif option == b"GROUP" and left >= 2:
@@ -355,7 +377,7 @@ def _parse_options(args: Args, *, in_group: bool, knows_claim: bool = True) -> _
         elif option == b"NOACK":
             _check_in_group("NOACK", in_group=in_group)
             acknowledged = True
-        elif option == b"CLAIM" and left and knows_claim:
+        elif option == b"CLAIM" and left and compat.stream_options:
             _check_in_group("CLAIM", in_group=in_group)
             idle_ms = _parse_time(args[at + 1], "min-idle-time", "must be a positive integer")
         else:
@@ -363,17 +385,20 @@ def _parse_options(args: Args, *, in_group: bool, knows_claim: bool = True) -> _
         at += _OPTION_LENGTHS[option]
     streams = args[at + 1 :]
     if len(streams) % 2:
-        raise ReplyError(
-            "ERR",
-            "Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-        )
+        name, sign = ("'xreadgroup'", ">") if in_group else ("'xread'", "$")
+        if not compat.redis_7_4:
+            name, sign = "XREAD", "$"
+        text = f"Unbalanced {name} list of streams: for each stream key an ID or '{sign}' must be specified."
+        raise ReplyError("ERR", text)
     if not streams:
         raise syntax_error()
     if in_group and not names:
         raise ReplyError("ERR", "Missing GROUP option for XREADGROUP")
     group, consumer = names or (b"", b"")
     middle = len(streams) // 2
-    return _Options(count, group, consumer, acknowledged, idle_ms, streams[:middle], streams[middle:])
+    return _Options(
+        count, group, consumer, acknowledged, idle_ms, block_ms, streams[:middle], streams[middle:]
+    )
 
 
 def _parse_block(text: bytes) -> int:

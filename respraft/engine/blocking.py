@@ -7,12 +7,16 @@ from math import isnan, nan
 from typing import Final, TypeAlias
 
 from respraft.engine.arguments import parse_pop_options
+from respraft.engine.context import Context
 from respraft.engine.numbers import INT64_MAX, parse_double, parse_int64, parse_int64_within
 from respraft.keyspace.record import LIST, STREAM
 from respraft.resp.errors import ReplyError, syntax_error
 
 PLAIN_DIGITS: Final = 9
 """A timeout of so many digits at most is a whole number of seconds, and needs no further check."""
+
+PLAIN_TIMEOUT_MS_MAX: Final = 1e15
+"""`check_timeout` accepts each time from 0 to this one."""
 
 ForKeys: TypeAlias = Callable[[list[bytes], Sequence[int], int], list[bytes]]
 """Takes a command, positions among its keys, and the number of its keys. Returns a command."""
@@ -29,7 +33,7 @@ class Waits:
     """
 
     timeout: Callable[[list[bytes]], float | None]
-    """Returns the time in ms. 0: no timeout. None: the command does not block. May raise ReplyError."""
+    """Returns the time in ms, for `check_timeout`. None: the command does not block. May raise ReplyError."""
     type: int
     """The type of the keys. Keys of other types do not concern the client."""
     takes: Callable[[list[bytes]], int]
@@ -38,8 +42,8 @@ class Waits:
     for_keys: ForKeys | None = None
     """Returns the command for these of its keys, in this order. None: the command waits only for its first
     key, as BLMOVE does."""
-    group: Callable[[list[bytes]], bytes] | None = None
-    """Returns the consumer group. The wait ends with an error when a key or its group is deleted."""
+    group: Callable[[list[bytes]], tuple[bytes, bytes]] | None = None
+    """Returns group and consumer. The wait ends with an error when a key or its group is deleted."""
     after: Callable[[list[bytes], int, int], bytes] | None = None
     """For a command that only reads a stream: takes the command, the position of a key and the number of
     keys. Returns the id after which it wants entries."""
@@ -60,8 +64,26 @@ class Waits:
             return True
 
 
-def parse_timeout(text: bytes) -> float:
-    """Return how long a command waits, in milliseconds. The text has seconds."""
+def check_seconds(ctx: Context, text: bytes) -> None:
+    """Raise ReplyError unless a text is a timeout in seconds."""
+    check_timeout(ctx, _parse_seconds(text))
+
+
+def check_timeout(ctx: Context, timeout_ms: float) -> None:
+    """Raise ReplyError unless a client can wait for so long. What is accepted up to 0 means no timeout."""
+    if 0 <= timeout_ms <= PLAIN_TIMEOUT_MS_MAX:
+        return
+    if not ctx.compat.redis_7_4:
+        if not 0 <= timeout_ms <= INT64_MAX:
+            raise ReplyError("ERR", "timeout is negative")
+    elif timeout_ms <= -1:  # Redis rounds up to whole milliseconds.
+        raise ReplyError("ERR", "timeout is negative")
+    elif timeout_ms > INT64_MAX - ctx.unix_time.from_log(ctx.now_ms):
+        raise ReplyError("ERR", "timeout is out of range")
+
+
+def _parse_seconds(text: bytes) -> float:
+    """Return a timeout in milliseconds."""
     if len(text) <= PLAIN_DIGITS and text.isdigit():
         return int(text) * 1000.0
     try:
@@ -70,8 +92,6 @@ def parse_timeout(text: bytes) -> float:
         timeout_ms = nan
     if isnan(timeout_ms):
         raise ReplyError("ERR", "timeout is not a float or out of range")
-    if not 0 <= timeout_ms <= INT64_MAX:  # Redis says the same for a number that is too large.
-        raise ReplyError("ERR", "timeout is negative")
     return timeout_ms
 
 
@@ -100,7 +120,7 @@ def waits_for(kind: int, position: int) -> Waits:
     """Describe a command that waits for elements of a type, with the timeout at a position."""
 
     def timeout(args: list[bytes]) -> float:
-        return parse_timeout(args[position])
+        return _parse_seconds(args[position])
 
     if position == -1:
         return Waits(timeout, kind, lambda _args: 1, _pop_for_keys)

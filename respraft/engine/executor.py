@@ -61,6 +61,7 @@ from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import FORGOTTEN
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, Pipeline, TooLong
+from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.errors import ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
 from respraft.storage.interface import StorageFailed
@@ -184,6 +185,8 @@ class Executor:
             self._begin(definition, args, caller)
             reply: Reply = function(self.context, args)
             self.budget.charge_reply(reply)
+            if not self.context.compat.redis_7_4:
+                reply = with_earlier_doubles(reply)
         except NeedsLogEntry:
             self.budget.charge_reply(None)  # The turn pays for the script's work, but there is no reply.
             self._end(definition, args, caller, None)

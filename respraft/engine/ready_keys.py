@@ -4,6 +4,8 @@ reads."""
 import random
 from itertools import islice
 
+from respraft.compat import Compat
+from respraft.engine.blocking import check_timeout
 from respraft.engine.context import Context
 from respraft.engine.definition import Definition
 from respraft.engine.disk_full import adds_data, full_node
@@ -24,8 +26,13 @@ class ReadyKeys:
         self._keyspace = keyspace
         self._context = Context(keyspace, rng)
 
-    def begin(self, log_time_ms: int) -> None:
+    @property
+    def compat(self) -> Compat:
+        return self._context.compat
+
+    def begin(self, log_time_ms: int, compat: Compat) -> None:
         """Read at this time from now on, and keep the row cache within its limit."""
+        self._context.compat = compat
         self._context.now_ms = self._context.log_time_ms = log_time_ms
         self._keyspace.trim()
 
@@ -55,6 +62,12 @@ class ReadyKeys:
         found = self._reading(database).open(Stream, key).group(group)
         return None if found is None else found.last_id
 
+    def seen_ms(self, database: int, key: bytes, group: bytes, consumer: bytes) -> int | None:
+        """Return when a consumer of a stream has last tried to read; None if there is no such consumer."""
+        found = self._reading(database).open(Stream, key).group(group)
+        seen = None if found is None else found.consumer(consumer)
+        return None if seen is None else seen.seen_ms
+
     def idle_since(self, database: int, key: bytes, group: bytes) -> int | None:
         """Return since when the first entry for XREADGROUP CLAIM is idle; None if there is none.
 
@@ -76,6 +89,10 @@ class ReadyKeys:
         if start is None or start > stream.last_id:
             return 0
         return sum(1 for _ in islice(stream.entries(start), most))
+
+    def check_timeout(self, timeout_ms: float) -> None:
+        """Raise the error with which the log would refuse a timeout."""
+        check_timeout(self._context, timeout_ms)
 
     def has_no_room_for(self, definition: Definition) -> bool:
         """Tell whether the log refuses a command because the disk of a node is nearly full."""

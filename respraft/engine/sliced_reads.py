@@ -17,6 +17,7 @@ from respraft.engine.context import Context
 from respraft.engine.definition import Args
 from respraft.engine.key_scan import all_keys, scan_keys
 from respraft.keyspace.collection import Value
+from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.large_replies import Array, ArrayEncoder
 from respraft.resp.replies import EncodedParts, size_of
 
@@ -109,7 +110,8 @@ def read_all(
     start = progress.position
     stop = min(size, start + SLICE_ELEMENTS) if progress.restarts < RESTARTS_MAX else size
     ctx.budget.set_held(ctx.budget.held + progress.held)
-    progress.encoder.add(part(start, stop))
+    reply = part(start, stop)
+    progress.encoder.add(reply if ctx.compat.redis_7_4 else with_earlier_doubles(reply))
     progress.held = ctx.budget.held
     progress.position = stop
     if stop < size:

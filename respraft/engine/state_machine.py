@@ -348,7 +348,7 @@ class KeyspaceMachine:
 
     def ready_keys(self, log_time_ms: int) -> ReadyKeys:
         """Return what tells, by reading, whether blocked clients would find something."""
-        self._ready_keys.begin(log_time_ms)
+        self._ready_keys.begin(log_time_ms, self._compat)
         return self._ready_keys
 
     @property

@@ -5,7 +5,7 @@ short.
 
     g | name of a group                          group: number, last id, ...
     n | group | name of a consumer               number of the consumer
-    c | group | consumer                         consumer: pending entries, last activity, name
+    c | group | consumer                         consumer: pending entries, seen-time, [active-time,] name
     p | group | id                               pending entry: consumer, time and number of deliveries
     i | group | consumer | id                    index: the pending entries of a consumer
     r | group | place                            id: the entries that XNACK has released, in that order
@@ -28,6 +28,9 @@ from respraft.keyspace.unix_time import UnixTime
 NOBODY: Final = 0
 """The consumer of a released entry. Its time of delivery is 0."""
 
+NEVER_ACTIVE: Final = -1
+"""The `active_ms` of a consumer that has not got an entry yet."""
+
 _GROUPS: Final = b"g"
 _NAMES: Final = b"n"
 _CONSUMERS: Final = b"c"
@@ -46,6 +49,9 @@ there meets few deleted rows, however many entries have passed through the group
 
 _group: Final = struct.Struct(">I16sq16sIQII")
 _consumer: Final = struct.Struct(">QQ")
+_consumer_with_active: Final = struct.Struct(">QQq")
+_HAS_ACTIVE: Final = 1 << 63
+"""This bit of a consumer's first number says that its active-time is not its seen-time, and follows it."""
 _pending: Final = struct.Struct(">IQQ")
 _time_index: Final = struct.Struct(">QQ16s16s")
 _number: Final = struct.Struct(">I").pack
@@ -97,13 +103,15 @@ class _TimeIndex:
 class Consumer:
     """A consumer of a group. `Group.save` stores its changes."""
 
-    __slots__ = ("name", "number", "pending", "seen_ms")
+    __slots__ = ("active_ms", "name", "number", "pending", "seen_ms")
 
     def __init__(self, number: int, name: bytes, seen_ms: int, pending: int = 0) -> None:
         self.number = number
         self.name = name
         self.seen_ms = seen_ms
-        """When it has last read or claimed."""
+        """When it has last tried to read or to claim."""
+        self.active_ms = seen_ms
+        """When an entry has last become pending for it, or NEVER_ACTIVE."""
         self.pending = pending
         """How many entries are pending."""
 
@@ -159,8 +167,7 @@ class Group:
     def save(self) -> None:
         """Store the group and its consumers."""
         for number, consumer in self._loaded.items():
-            stored = _consumer.pack(consumer.pending, consumer.seen_ms) + consumer.name
-            self._rows.put(_CONSUMERS + self._number + _number(number), stored)
+            self._rows.put(_CONSUMERS + self._number + _number(number), _encode_consumer(consumer))
         stored = _group.pack(
             int.from_bytes(self._number, "big"),
             self.last_id,
@@ -196,8 +203,7 @@ class Group:
             stored = self._rows.get(_CONSUMERS + self._number + _number(number))
             assert stored is not None, "a consumer group has lost a consumer"
             self._rows.budget.hold(len(stored))
-            pending, seen_ms = _consumer.unpack_from(stored)
-            consumer = Consumer(number, stored[_consumer.size :], seen_ms, pending)
+            consumer = _decode_consumer(number, stored)
             self._loaded[number] = consumer
         return consumer
 
@@ -376,6 +382,22 @@ class Group:
 def idle_since(delivered_ms: int, unix_time: UnixTime) -> int:
     """Return the log's time from which XREADGROUP CLAIM counts. A delivery at 0 is at Unix time 0."""
     return delivered_ms or min(0, -unix_time.offset_ms)
+
+
+def _encode_consumer(consumer: Consumer) -> bytes:
+    if consumer.active_ms == consumer.seen_ms:
+        return _consumer.pack(consumer.pending, consumer.seen_ms) + consumer.name
+    marked = consumer.pending + _HAS_ACTIVE
+    return _consumer_with_active.pack(marked, consumer.seen_ms, consumer.active_ms) + consumer.name
+
+
+def _decode_consumer(number: int, stored: bytes) -> Consumer:
+    pending, seen_ms = _consumer.unpack_from(stored)
+    if pending < _HAS_ACTIVE:
+        return Consumer(number, stored[_consumer.size :], seen_ms, pending)
+    consumer = Consumer(number, stored[_consumer_with_active.size :], seen_ms, pending - _HAS_ACTIVE)
+    consumer.active_ms = _consumer_with_active.unpack_from(stored)[2]
+    return consumer
 
 
 def _decode_pending(entry_id: bytes, stored: bytes) -> Pending:

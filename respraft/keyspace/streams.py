@@ -325,34 +325,47 @@ class Stream:
 
     # The lag of a group.
 
-    def deliver(self, group: Group, entry_id: bytes) -> None:
-        """Note that a group gets an entry, perhaps again."""
+    def deliver(self, group: Group, entry_id: bytes, *, as_7_4: bool = False) -> None:
+        """Note that a group gets an entry, perhaps again.
+
+        Redis 7.0 goes on counting if entries were removed before the group has read them. 7.4 does not.
+        """
         if entry_id <= group.last_id:
             return
-        if group.entries_read != UNKNOWN_COUNT and not self._has_deleted_from(entry_id):
+        if as_7_4:
+            is_next = group.last_id >= self.first_id and not self._has_deleted_from(group.last_id)
+        else:
+            is_next = not self._has_deleted_from(entry_id)
+        if group.entries_read != UNKNOWN_COUNT and is_next:
             group.entries_read += 1
         elif self.added:
-            group.entries_read = self.entries_up_to(entry_id)
+            group.entries_read = self.entries_up_to(entry_id, as_7_4=as_7_4)
         group.last_id = entry_id
 
-    def lag(self, group: Group) -> int | None:
+    def lag(self, group: Group, *, as_7_4: bool = False) -> int | None:
         """Return how many entries a group has not read yet, or None if deleted entries hide that."""
         read = group.entries_read
         if not self.added:
             return 0
+        if as_7_4 and (not self.length or max(group.last_id, self.max_deleted_id) < self.first_id):
+            return self.length
         if read == UNKNOWN_COUNT or self._has_deleted_from(group.last_id):
-            read = self.entries_up_to(group.last_id)
+            read = self.entries_up_to(group.last_id, as_7_4=as_7_4)
         return None if read == UNKNOWN_COUNT else self.added - read
 
     def _has_deleted_from(self, low: bytes) -> bool:
         """Tell whether XDEL may have left a gap after an id."""
         return self.length > 0 and LOWEST_ID != self.max_deleted_id >= max(low, self.first_id)
 
-    def entries_up_to(self, entry_id: bytes) -> int:
+    def entries_up_to(self, entry_id: bytes, *, as_7_4: bool = False) -> int:
         """Return how many entries were ever added up to an id, or UNKNOWN_COUNT."""
         if not self.added:
             return 0
-        if entry_id == self.last_id or (not self.length and entry_id < self.last_id):
+        if not self.length and entry_id <= self.last_id:
+            return self.added
+        if as_7_4 and LOWEST_ID < entry_id < self.max_deleted_id:
+            return UNKNOWN_COUNT
+        if entry_id == self.last_id:
             return self.added
         if entry_id < self.last_id and (
             self.max_deleted_id == LOWEST_ID or self.max_deleted_id < self.first_id

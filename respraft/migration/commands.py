@@ -190,7 +190,7 @@ def _stream(key: bytes, value: StreamParts, spool: IO[bytes]) -> Iterator[Comman
         for group in stream.groups
     ]
     empty = StreamValue([], 0, _NO_ID, _NO_ID, _NO_ID, 0, groups, stream.producers)
-    yield _restore(key, 0, encode_stream(empty))
+    yield _restore(key, 0, encode_stream(empty, keeps_active=True))
     for entry_id, fields in _spooled(spool, nodes):
         yield [b"XADD", key, _id(entry_id), *fields]
     facts: Command = [b"ENTRIESADDED", stream.added, b"MAXDELETEDID", _id(stream.max_deleted_id)]

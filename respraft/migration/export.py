@@ -164,9 +164,8 @@ def _value(ctx: Context, key: bytes, record: Record, version: int) -> Iterator[b
         case kind if kind == STREAM:
             stream = ctx.open(Stream, key)
             nodes = (StreamNode(*run) for run in stream.runs())
-            yield from stream_parts(
-                reduce_stream(describe_stream(ctx, stream, []), version), stream.nodes, nodes
-            )
+            rest = reduce_stream(describe_stream(ctx, stream, []), version)
+            yield from stream_parts(rest, stream.nodes, nodes, keeps_active=version > REDIS_7_0)
             return
         case kind if kind == HASH and version >= REDIS_7_4 and ctx.open(Hash, key).first_expiry != NEVER:
             yield from parts_with_ttls(ctx, ctx.open(Hash, key), version)

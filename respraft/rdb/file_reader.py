@@ -433,7 +433,7 @@ def _stream(reader: Reader, form: int) -> Whole | StreamParts:
     if sum([len(group.pending) for group in stream.groups]) > WHOLE_STREAM_ELEMENTS_MAX:
         return StreamParts(iter(first), rest)
     first_id = first[0].entries[0][0] if first else stream.first_id
-    return Whole(encode_stream(stream._replace(nodes=first, first_id=first_id)))
+    return Whole(encode_stream(stream._replace(nodes=first, first_id=first_id), keeps_active=True))
 
 
 def _elements(form: Form, reader: Reader, units: int) -> Iterator[_Element]:

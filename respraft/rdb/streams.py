@@ -6,17 +6,18 @@
     listpack   live entries | deleted entries | names of the first entry | 0 | entries
     entry      form | distance from the node's first id | [names and] values | number of elements
     group      name | last id | [entries read] | pending entries | consumers | {ids of released entries}
-    consumer   name | last activity | {last delivery} | ids of its pending entries
+    consumer   name | seen-time | {active-time} | ids of its pending entries
     producers  duration | most iids | for each: name, iids with their entry ids | iids added | duplicates
 
 Redis 7.0 writes form 19. Older versions leave out what is in brackets (form 15). Newer ones add what is in
-braces: the last delivery (21), the producers (26), and the released entries (27).
+braces: the active-time (21), the producers (26), and the released entries (27).
 
 An id is 16 bytes: milliseconds and sequence, both big-endian.
 """
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.rdb.listpack import decode_listpack, encode_listpack
@@ -35,6 +36,9 @@ FORMS: Final = frozenset({FORM_BEFORE_7, FORM, FORM_7_2, FORM_8_6, FORM_8_8})
 
 UNKNOWN_COUNT: Final = -1
 """A group has read a number of entries that is not known."""
+
+NEVER_ACTIVE: Final = -1
+"""The active-time of a consumer that has not got an entry yet."""
 
 _ID_BYTES: Final = 16
 _LOWEST_ID: Final = bytes(_ID_BYTES)
@@ -105,9 +109,11 @@ class GroupValue(NamedTuple):
     pending: list[Pending]
     """In the order of their ids."""
     consumers: dict[bytes, int]
-    """When each one was active last, Unix ms."""
+    """The seen-time of each one, Unix ms."""
     released: Sequence[Released] = ()
     """In the order of their release. They are not among `pending`."""
+    active: Mapping[bytes, int] = MappingProxyType({})
+    """The active-time of the consumers for which it is not the seen-time."""
 
 
 class StreamValue(NamedTuple):
@@ -123,11 +129,16 @@ class StreamValue(NamedTuple):
     producers: ProducersValue = NO_PRODUCERS
 
 
-def form_of_stream(stream: StreamValue) -> int:
-    """Return the oldest form that holds a stream."""
+def form_of_stream(stream: StreamValue, *, keeps_active: bool = False) -> int:
+    """Return the oldest form that holds a stream.
+
+    Active-times count only with `keeps_active`. Otherwise Redis 7.0 could load few streams with consumers.
+    """
     if any(group.released for group in stream.groups):
         return FORM_8_8
-    return FORM if stream.producers == NO_PRODUCERS else FORM_8_6
+    if stream.producers != NO_PRODUCERS:
+        return FORM_8_6
+    return FORM_7_2 if keeps_active and any(group.active for group in stream.groups) else FORM
 
 
 def reduce_stream(stream: StreamValue, version: int) -> StreamValue:
@@ -139,14 +150,16 @@ def reduce_stream(stream: StreamValue, version: int) -> StreamValue:
     return stream
 
 
-def encode_stream(stream: StreamValue) -> bytes:
-    """Return a stream in the oldest form that holds it."""
-    return b"".join(stream_parts(stream, len(stream.nodes), stream.nodes))
+def encode_stream(stream: StreamValue, *, keeps_active: bool = False) -> bytes:
+    """Return a stream in the form that `form_of_stream` chooses."""
+    return b"".join(stream_parts(stream, len(stream.nodes), stream.nodes, keeps_active=keeps_active))
 
 
-def stream_parts(stream: StreamValue, nodes_count: int, nodes: Iterable[StreamNode]) -> Iterator[bytes]:
+def stream_parts(
+    stream: StreamValue, nodes_count: int, nodes: Iterable[StreamNode], *, keeps_active: bool = False
+) -> Iterator[bytes]:
     """Yield the parts of what `encode_stream` returns. The nodes come one by one, and not from `stream`."""
-    form = form_of_stream(stream)
+    form = form_of_stream(stream, keeps_active=keeps_active)
     yield bytes((form,)) + encode_length(nodes_count)
     for node in nodes:
         yield encode_string(node.first_id) + encode_string(encode_listpack(_node_elements(node)))
@@ -287,7 +300,9 @@ def _encode_group(group: GroupValue, form: int) -> Iterator[bytes]:
         yield pending.id + pending.delivered_ms.to_bytes(8, "little") + encode_length(pending.deliveries)
     yield encode_length(len(group.consumers))
     for name, seen_ms in group.consumers.items():
-        times = seen_ms.to_bytes(8, "little") * (2 if form >= FORM_7_2 else 1)
+        times = seen_ms.to_bytes(8, "little")
+        if form >= FORM_7_2:
+            times += group.active.get(name, seen_ms).to_bytes(8, "little", signed=True)
         yield encode_string(name) + times + encode_length(len(own[name]))
         yield from own[name]
     if form >= FORM_8_8:
@@ -307,13 +322,16 @@ def _decode_group(reader: Reader, form: int) -> GroupValue:
         deliveries[entry_id] = (_decode_time(reader), _decode_count(reader))
     owners: dict[bytes, bytes] = {}
     consumers: dict[bytes, int] = {}
+    active: dict[bytes, int] = {}
     owned = 0
     consumers_count = reader.count()
     for _ in range(consumers_count):
         consumer = reader.string()
         consumers[consumer] = _decode_time(reader)
         if form >= FORM_7_2:
-            reader.take(8)
+            active_ms = max(int.from_bytes(reader.take(8), "little", signed=True), NEVER_ACTIVE)
+            if active_ms != consumers[consumer]:
+                active[consumer] = active_ms
         own = [reader.take(_ID_BYTES) for _ in range(reader.count(_ID_BYTES))]
         owners |= dict.fromkeys(own, consumer)
         owned += len(own)
@@ -329,7 +347,7 @@ def _decode_group(reader: Reader, form: int) -> GroupValue:
     if len(consumers) != consumers_count:
         raise BadValue("a consumer comes twice")
     pending = [Pending(entry_id, owners[entry_id], *deliveries[entry_id]) for entry_id in sorted(deliveries)]
-    return GroupValue(name, last_id, entries_read, pending, consumers, tuple(released))
+    return GroupValue(name, last_id, entries_read, pending, consumers, tuple(released), active)
 
 
 def _encode_producers(producers: ProducersValue) -> Iterator[bytes]:

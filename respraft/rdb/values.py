@@ -31,7 +31,7 @@ from respraft.rdb.primitives import (
     encode_string,
 )
 from respraft.rdb.streams import FORM, FORM_7_2, FORM_8_6, FORM_8_8, FORMS, StreamValue, decode_stream
-from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_2, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
 
 _OF_VALKEY: Final = 256
 """Added to the forms that only Valkey has, because Redis uses their bytes for others."""
@@ -86,6 +86,7 @@ FIELD_EXPIRE_AT_MAX: Final = (1 << 48) - 1
 _VERSIONS: Final[dict[int, int]] = {
     Form.HASH_TTLS: REDIS_7_4,
     Form.HASH_LISTPACK_TTLS: REDIS_7_4,
+    FORM_7_2: REDIS_7_2,
     FORM_8_6: REDIS_8_6,
     FORM_8_8: REDIS_8_8,
     Form.HASH_TTLS_VALKEY - _OF_VALKEY: VALKEY_9,

@@ -3,6 +3,8 @@
 from typing import Final
 
 REDIS_7_0: Final = 10
+REDIS_7_2: Final = 11
+"""Consumers have an active-time."""
 REDIS_7_4: Final = 12
 """Hash fields have TTLs."""
 REDIS_8_6: Final = 13

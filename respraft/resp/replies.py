@@ -4,7 +4,7 @@
     bytes                     $5 bulk string           $5
     int, LocalCount           :1                       :1
     bool                      :1, :0                   #t, #f
-    float                     bulk string              ,1.5
+    float, EarlierDouble      bulk string              ,1.5
     Decimal                   bulk string              ,1.5
     BigNumber                 bulk string              (123
     None                      $-1                      _
@@ -35,6 +35,8 @@ from itertools import chain
 from typing import Any, Final, TypeAlias
 from zlib import crc32
 
+from respraft.resp.doubles import format_double
+from respraft.resp.earlier_double import EarlierDouble
 from respraft.resp.errors import ReplyError
 from respraft.resp.local_count import LocalCount
 
@@ -52,8 +54,6 @@ _SHORT: Final = 1024
 _SHORT_HEADERS: Final = tuple(b"$%d\r\n" % length for length in range(_SHORT))
 _NEXT_SHORT_HEADERS: Final = tuple(b"\r\n$%d\r\n" % length for length in range(_SHORT))
 _SHORT_INTEGERS: Final = tuple(b":%d\r\n" % number for number in range(_SHORT))
-_WHOLE_MAX: Final = 1e17
-"""A larger float has an exponent."""
 _STRINGS_MIN: Final = 8
 _STRINGS_MAX: Final = 1024
 
@@ -360,7 +360,7 @@ def _append_pairs(parts: list[bytes], reply: Pairs, protocol: int) -> None:
     flat: list[Reply] = []
     for name, value in reply.items:
         flat.append(name)
-        flat.append(digits_of(value) if type(value) is float else value)
+        flat.append(format_double(value) if type(value) is float else value)
     append_all(parts, flat, protocol)
 
 
@@ -421,19 +421,16 @@ def _append_local_count(parts: list[bytes], reply: int, protocol: int) -> None:
     parts.append(b":%d\r\n" % (0 if protocol == _FOR_CHECKSUM else reply))
 
 
-def _append_float(parts: list[bytes], reply: float, protocol: int) -> None:
+def _append_float(parts: list[bytes], reply: Any, protocol: int) -> None:
     if protocol == RESP2:
         append_all(parts, (digits_of(reply),), protocol)
     else:
         parts.append(b",%b\r\n" % digits_of(reply))
 
 
-def digits_of(number: float) -> bytes:
-    """Return a double as both protocols spell it."""
-    if 0 < abs(number) < _WHOLE_MAX and (whole := int(number)) == number:
-        return b"%d" % whole  # Faster than formatting a float.
-    # As in Redis 7.0, which sends 0.1 as 0.10000000000000001.
-    return b"%.17g" % number
+def digits_of(number: Any) -> bytes:
+    """Return a double as both protocols spell it. Compiled code would drop the class of a `float`."""
+    return number.digits if type(number) is EarlierDouble else format_double(number)
 
 
 def _append_decimal(parts: list[bytes], reply: Decimal, protocol: int) -> None:
@@ -480,6 +477,7 @@ _APPEND_BY_TYPE: Final[dict[type, Callable[[list[bytes], Any, int], None]]] = {
     bool: _append_bool,
     LocalCount: _append_local_count,
     float: _append_float,
+    EarlierDouble: _append_float,
     Decimal: _append_decimal,
     BigNumber: _append_big_number,
     Encoded: _append_encoded,

@@ -1,10 +1,8 @@
-"""Conversations of several clients have the same replies as with redis-server."""
+"""Conversations of several clients have the same replies as with Redis 7.4."""
 
 import socket
-import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,17 +15,18 @@ from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.unit.commands.lines.families import FAMILIES
 from tests.unit.commands.lines.words import KEY
-from tests.unit.commands.redis_server import RedisServer
+from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 from tests.unit.commands.test_differential import TIMED_MS, UNORDERED
 
 
 @pytest.fixture(scope="module")
-def redis() -> Iterator[RedisServer]:
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as server:
+def redis(shared_cluster: Cluster) -> Iterator[RedisServer]:
+    shared_cluster.wait_for_features()
+    with reference(REFERENCE) as server:
         yield server
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 @pytest.mark.parametrize("lines", wire.blocks())
 def test_replies_are_those_of_redis(shared_cluster: Cluster, redis: RedisServer, lines: list[str]) -> None:
     def connect() -> socket.socket:
@@ -41,7 +40,7 @@ def test_replies_are_those_of_redis(shared_cluster: Cluster, redis: RedisServer,
         assert ours == theirs, line
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
 @settings(max_examples=20, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
@@ -72,8 +71,10 @@ def test_random_pipelines_get_the_replies_of_redis(
 
 
 def _is_comparable(args: list[bytes]) -> bool:
-    """Tell whether the reply to a command does not depend on the clock, and the connection stays the same."""
-    return args[0].upper() not in (*TIMED_MS, b"XINFO", b"XPENDING", b"PFCOUNT", b"CLIENT", b"SELECT")
+    """Tell whether the reply to a command has the same bytes in Redis, and the connection stays the same."""
+    timed = (*TIMED_MS, b"HTTL", b"HPTTL", b"XINFO", b"XPENDING")
+    is_paged = args[0].upper().endswith(b"SCAN") and b"1" in args[3:]  # Redis has pages of its own.
+    return not is_paged and args[0].upper() not in (*timed, b"DUMP", b"PFCOUNT", b"CLIENT", b"SELECT")
 
 
 def _comparable(args: list[bytes], reply: Any) -> str | list[str]:

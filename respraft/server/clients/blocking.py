@@ -9,8 +9,12 @@ through the log, or through a read barrier if it only reads. If a try finds noth
 * **A look only reads** (`engine/ready_keys.py`). This node may be behind, so a look without a barrier decides
   nothing but whom to try. A client counts as blocked when a try or a look behind a barrier has found nothing.
   Until then, a key of another type is an error for it.
-* **A try has all keys of its command**, so the log decides which key comes first. As in Redis, a blocked
-  client ignores keys of another type, and if one entry fills several of its keys, the first one serves it.
+* **A try has all keys of its command**, so the log decides which key comes first. As in Redis, a key of
+  another type does not wake a client, and if the commands of one entry fill several of its keys, the first
+  command serves it. Redis 7.4 then runs the whole command again, with its errors. Redis 7.0 leaves out keys
+  of another type, and prefers the key that a transaction has filled first.
+* **A consumer of a group** is created by a try, even if there is nothing to read. Further tries keep its
+  seen-time up to date, within `SEEN_LAG_MS`.
 * **How many tries?** As many as the key has elements for, for those who have waited longest. One try for each
   change of a key would not be enough: another client may take the element first, and bring one back.
 * **A push by a client of this node** brings a try with it, in the same log entry. So a blocked client gets
@@ -30,10 +34,11 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final, Protocol, TypeAlias
 
 from respraft.engine.acl_users import all_attributed, attributed, original, refuse
+from respraft.engine.blocking import PLAIN_TIMEOUT_MS_MAX
 from respraft.engine.command_stats import Meter
 from respraft.engine.definition import Args, Definition, Kind, keys_of
 from respraft.engine.effect_types import KeyEffect
@@ -115,6 +120,9 @@ CHECK_S: Final = 1.0
 """How often to check whether another type has replaced a stream that a consumer of a group waits for. The
 effects of all types would say it at once, but they would cost something for each SET."""
 
+SEEN_LAG_MS: Final = 5_000
+"""An XREADGROUP BLOCK that finds nothing needs no log entry if its consumer was seen within this time."""
+
 _NO_STREAM: Final = ReplyError("UNBLOCKED", "the stream key no longer exists")
 _NO_GROUP: Final = ReplyError("NOGROUP", "the consumer group this client was blocked on no longer exists")
 _FAILED: Final = ReplyError("ERR", "internal error while this client was blocked. The node's log has details")
@@ -129,6 +137,7 @@ class BlockedClient:
         "args",
         "client",
         "confirmed",
+        "consumer",
         "counted",
         "database",
         "definition",
@@ -167,11 +176,13 @@ class BlockedClient:
         self.takes = 0
         """See `Waits.takes`. 0 also for invalid arguments: its first try returns the error."""
         self.group: bytes | None = None
+        self.consumer = b""
         self.idle_ms: int | None = None
         """See `Waits.idle_ms`."""
         with suppress(ReplyError):
             self.takes = waits.takes(args)
-            self.group = None if waits.group is None else waits.group(args)
+            if waits.group is not None:
+                self.group, self.consumer = waits.group(args)
             self.idle_ms = None if waits.idle_ms is None else waits.idle_ms(args)
         self.keys: dict[Name, list[int]] = {}
         """Each key that it waits for, with its positions among the keys of the command."""
@@ -328,7 +339,9 @@ class BlockedClients:
             ReplyError: The timeout makes no sense, or there are too many keys.
         """
         assert definition.waits is not None, "the caller has checked this"
-        timeout_ms = definition.waits.timeout(args)
+        timeout_ms = definition.waits.timeout(args) or 0.0
+        if not 0 <= timeout_ms <= PLAIN_TIMEOUT_MS_MAX:
+            self._owner.ready_keys().check_timeout(timeout_ms)
         blocked = BlockedClient(client, database, definition, args)
         if blocked.key_count > self._keys_max:
             raise ReplyError("ERR", f"too many keys: a client can wait for at most {self._keys_max}")
@@ -347,7 +360,7 @@ class BlockedClients:
                     blocked.idle_ms
                 )
         try:
-            if timeout_ms:
+            if timeout_ms > 0:
                 blocked.timer = self._loop.call_later(timeout_ms / 1000, self._end, blocked)
             self._begin(blocked)
         except BaseException:
@@ -463,13 +476,24 @@ class BlockedClients:
             self._try(blocked)
 
     def _needs_try(self, blocked: BlockedClient) -> bool:
-        """Tell whether a new client would have a reply now. Only a try tells XREAD what `$` means."""
+        """Tell whether a new client would have a reply or an effect now. Only a try tells what `$` means."""
         ready = self._owner.ready_keys()
         if blocked.reads or not blocked.takes or ready.has_no_room_for(blocked.definition):
             return True
         if blocked.group is None:  # A list or a sorted set is never empty.
             return any(ready.type_of(*name) for name in blocked.keys)
-        return self._finds(ready, blocked)
+        return self._finds(ready, blocked) or self._is_unseen(ready, blocked, blocked.group)
+
+    def _is_unseen(self, ready: ReadyKeys, blocked: BlockedClient, group: bytes) -> bool:
+        """Tell whether a stream lacks the consumer of a client, or has an old seen-time for it.
+
+        That is not worth waiting for a long write.
+        """
+        if not ready.compat.redis_7_4 or self._owner.holds_writes():
+            return False
+        oldest_ms = self._owner.next_log_time_ms() - SEEN_LAG_MS
+        times = [ready.seen_ms(name[0], name[1], group, blocked.consumer) for name in blocked.keys]
+        return any(seen_ms is None or seen_ms < oldest_ms for seen_ms in times)
 
     def _finds(self, ready: ReadyKeys, blocked: BlockedClient) -> bool:
         """Tell whether a key has something for a client, or lacks its consumer group."""
@@ -688,10 +712,13 @@ class BlockedClients:
     def _end_consumers(
         self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
     ) -> list[BlockedClient]:
-        """End the wait for a consumer group that is gone. Return the new clients, whose error the log gives.
+        """End the wait for a consumer group that is gone. Return the clients whose error the log gives.
 
-        The state is newer than the one in which the others were blocked. So they need no further barrier.
+        Redis 7.0 has errors of its own for those that are blocked already. The state is newer than the one in
+        which they were blocked, so they need no further barrier.
         """
+        if ready.compat.redis_7_4:
+            return [blocked for blocked in islice(queue, TRIES_MAX) if blocked.tried is None]
         error = _NO_GROUP if ready.type_of(*name) == STREAM else _NO_STREAM
         for blocked in [blocked for blocked in queue if blocked.confirmed and blocked.tried is None]:
             self._finish(blocked, error)
@@ -753,7 +780,10 @@ class BlockedClients:
         ]
         if not filled or not all(blocked.confirmed for blocked in due):
             return False
-        if any(ready.revision_of(*each) >> PLACE_BITS != index for each in (name, *filled)):
+        changes = {ready.revision_of(*each) for each in (name, *filled)}
+        if any(each >> PLACE_BITS != index for each in changes):
+            return False
+        if len(changes) == 1 and ready.compat.redis_7_4:  # One transaction or script has filled them all.
             return False
         if sum([blocked.memory_bytes for blocked in due]) > BATCH_BYTES_MAX:
             return False
@@ -857,6 +887,8 @@ class BlockedClients:
         if error.code not in ("NOGROUP", "WRONGTYPE"):
             return error
         ready = self._owner.ready_keys()
+        if ready.compat.redis_7_4 and (blocked.group is not None or self._finds(ready, blocked)):
+            return error
         if blocked.group is not None:
             has_streams = all(ready.type_of(*name) == STREAM for name in blocked.keys)
             return _NO_GROUP if has_streams and error.code == "NOGROUP" else _NO_STREAM
@@ -929,8 +961,8 @@ def _idle_since(ready: ReadyKeys, name: Name, group: bytes | None) -> int | None
 
 
 def _keys_to_try(ready: ReadyKeys, blocked: BlockedClient) -> list[Name] | None:
-    """Return the keys of a blocked client without those of another type. None: all of its keys."""
-    if len(blocked.keys) == 1 or not blocked.confirmed or blocked.group is not None:
+    """Return the keys of a blocked client that Redis 7.0 does not ignore. None: all of its keys."""
+    if len(blocked.keys) == 1 or not blocked.confirmed or blocked.group is not None or ready.compat.redis_7_4:
         return None
     names = [name for name in blocked.keys if ready.type_of(*name) in (0, blocked.waits.type)]
     return None if len(names) == len(blocked.keys) else names

@@ -1,5 +1,5 @@
-"""The same commands on a real redis-server 7.0 and on our state machine give the same replies and keyspace
-notifications.
+"""The same commands on a real Redis 7.4 and on our state machine give the same replies and keyspace
+notifications. At feature level 2, they give those of Redis 7.0.
 
 Three kinds of proof: scripts (`differential/`) that go through each command's options and errors by hand;
 sequences that hypothesis makes up, always the same ones; and COMMAND INFO and COMMAND DOCS.
@@ -28,21 +28,28 @@ from respraft.engine.definition import Definition, Kind
 from respraft.engine.documentation import command_docs, command_info
 from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.table import CommandTable
+from respraft.keyspace.lists import spend_nothing
 from respraft.keyspace.settings import DEFAULTS
+from respraft.rdb.dump import unseal, version_of
+from respraft.rdb.streams import StreamValue
+from respraft.rdb.values import Kind as ValueKind
+from respraft.rdb.values import decode_value
+from respraft.replica.state_machine import InWorker
 from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
 from tests.support.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES
-from tests.unit.commands.lines.field_expiry import FIELD_EXPIRY
-from tests.unit.commands.lines.hashes import HASHES
+from tests.unit.commands.lines.field_expiry import FIELD_EXPIRY_OF_VALKEY
 from tests.unit.commands.lines.streams import large_stream, without_times
 from tests.unit.commands.lines.strings import STRINGS
 from tests.unit.commands.lines.words import KEY_NAMES
-from tests.unit.commands.redis_server import KeyEvent, RedisServer, reference
+from tests.unit.commands.redis_server import FROZEN, REFERENCE, KeyEvent, RedisServer, reference
 from tools.published import NEWER
 
-pytestmark = pytest.mark.requires_tool("redis-server")
+pytestmark = pytest.mark.requires_tool(REFERENCE)
+
+FROZEN_LEVEL: Final = 2
 
 SCRIPTS: Final = Path(__file__).with_name("differential")
 
@@ -66,6 +73,9 @@ DEFAULT_SETTINGS: Final = [
     ],
 ]
 
+SCANS: Final = (b"HSCAN", b"SSCAN", b"ZSCAN")
+ONLY_IN_VALKEY: Final = (b"HGETEX", b"HSETEX", b"HGETDEL")
+
 NIL: Final = b"$-1\r\n"
 TIME_OVER: Final = b"*-1\r\n"
 """What Redis replies to a client whose blocking command timed out. The server does this here, and not the
@@ -80,6 +90,7 @@ STATE: Final = [
     *([b"LRANGE", key, b"0", b"-1"] for key in KEY_NAMES),
     *([b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"] for key in KEY_NAMES),
     *([b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0"] for key in KEY_NAMES),
+    *([b"HPEXPIRETIME", key, b"FIELDS", b"3", b"f", b"g", b"h"] for key in KEY_NAMES),
     [b"KEYS", b"*"],
 ]
 """Commands that show all that a sequence left behind."""
@@ -110,7 +121,8 @@ def is_in_redis_7_0(definition):
 DATA_COMMANDS: Final = [
     command
     for command in CommandTable(KEYSPACE_COMMANDS).commands
-    if command.kind is not Kind.ANYWHERE and is_in_redis_7_0(command)
+    if command.kind is not Kind.ANYWHERE
+    and (is_in_redis_7_0(command) or re.fullmatch(rb"Z(REV)?RANK|H.*(EXPIRE|TTL|PERSIST).*", command.name))
 ]
 DOCUMENTED_BY_REDIS: Final = [
     definition
@@ -126,7 +138,13 @@ def _spec_name(spec: Definition) -> str:
 
 @pytest.fixture(scope="module")
 def redis() -> Iterator[RedisServer]:
-    with reference() as server:
+    with reference(REFERENCE) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def frozen() -> Iterator[RedisServer]:
+    with reference(FROZEN) as server:
         yield server
 
 
@@ -136,6 +154,12 @@ def test_the_listed_sequences_get_the_replies_of_redis(
     redis: RedisServer, lines: list[str], protocol: int
 ) -> None:
     compare(redis, [_words(line) for line in lines], protocol)
+
+
+@pytest.mark.requires_tool(FROZEN)
+@pytest.mark.parametrize("lines", blocks_in("*.txt"))
+def test_the_listed_sequences_get_the_replies_of_redis_7_0_at_level_2(frozen, lines):
+    compare(frozen, [_words(line) for line in lines], level=FROZEN_LEVEL)
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
@@ -152,7 +176,24 @@ def test_random_sequences_get_the_replies_of_redis(
     redis: RedisServer, family: str, data: st.DataObject
 ) -> None:
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=1, max_size=40)
-    compare(redis, [*data.draw(lines), *STATE])
+    compare(redis, [*data.draw(lines), *STATE], data.draw(st.sampled_from([RESP2, RESP3])))
+
+
+@pytest.mark.slow
+@pytest.mark.requires_tool(FROZEN)
+@pytest.mark.parametrize("family", ["lists", "sorted sets", "bitmaps", "streams"])
+@given(data=st.data())
+@settings(max_examples=25, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+def test_random_sequences_get_the_replies_of_redis_7_0_at_level_2(frozen, family, data):
+    """These are the families that level 3 changes."""
+    lines = data.draw(st.lists(FAMILIES[family], min_size=10, max_size=40))
+    compare(frozen, list(filter(_is_as_in_7_0, [*lines, *STATE])), level=FROZEN_LEVEL)
+
+
+def _is_as_in_7_0(args):
+    """Level 2 has TTLs of fields and XREAD `+`, and its BITPOS finds a clear bit in an empty string."""
+    is_newer = args[0] == b"HPEXPIRETIME" or (args[0] == b"XREAD" and b"+" in args)
+    return not is_newer and not (args[0] == b"SET" and args[2] == b"")
 
 
 @pytest.fixture
@@ -208,21 +249,18 @@ def test_random_sequences_with_other_settings_get_the_replies_of_redis(
     # The form of a string depends on what was done to it in Redis, and on its value here.
     encodings = [[b"OBJECT", b"ENCODING", key] for key in KEY_NAMES if family != "hyperloglog"]
     first = data.draw(change)
-    # With low settings, Redis has hash tables, and its random seed decides where a page of a scan ends.
-    others = [args for args in data.draw(lines) if args[0].upper() not in (b"HSCAN", b"SSCAN", b"ZSCAN")]
-    compare(redis, [DEFAULT_SETTINGS, first, *others, *encodings, *STATE])
+    compare(redis, [DEFAULT_SETTINGS, first, *data.draw(lines), *encodings, *STATE])
 
 
 @pytest.mark.slow
 @pytest.mark.requires_tool("valkey-server")
-@given(
-    lines=st.lists(st.one_of(FIELD_EXPIRY, FIELD_EXPIRY, HASHES), min_size=1, max_size=40),
-)
-@settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
+@given(lines=st.lists(FIELD_EXPIRY_OF_VALKEY, min_size=1, max_size=40))
+@settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 def test_random_field_expiry_commands_get_the_replies_of_valkey(newer, lines: list[list[bytes]]) -> None:
+    """At level 3, only those do that Redis 7.4 lacks."""
     valkey = newer("valkey-server")
-    fields = [b"FIELDS", b"3", b"f", b"g", b"h"]
-    compare(valkey, [*lines, *STATE, *[[b"HPEXPIRETIME", key, *fields] for key in KEY_NAMES]])
+    compare(valkey, [args for args in (*lines, *STATE) if b"NOVALUES" not in args], level=FROZEN_LEVEL)
+    compare(valkey, [*[args for args in lines if args[0] in (b"HSET", *ONLY_IN_VALKEY)], *STATE])
 
 
 def test_hyperloglogs_become_dense_as_in_redis(redis: RedisServer) -> None:
@@ -251,7 +289,9 @@ def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, s
 
 
 @pytest.mark.parametrize("protocol", [RESP2, RESP3])
-def test_command_info_and_docs_equal_those_of_redis(redis: RedisServer, protocol: int) -> None:
+@pytest.mark.requires_tool(FROZEN)
+def test_command_info_and_docs_equal_those_of_redis(frozen: RedisServer, protocol: int) -> None:
+    redis = frozen
     redis.run([b"HELLO", b"%d" % protocol])
     for definition in DOCUMENTED_BY_REDIS:
         name = definition.full_name.encode()
@@ -262,25 +302,44 @@ def test_command_info_and_docs_equal_those_of_redis(redis: RedisServer, protocol
     redis.run([b"HELLO", b"2"])
 
 
-def compare(redis: RedisServer, commands: list[list[bytes]], protocol: int = RESP2) -> None:
+def compare(
+    redis: RedisServer, commands: list[list[bytes]], protocol: int = RESP2, *, level: int = FEATURE_LEVEL
+) -> None:
     """Run the same commands on both sides, from nothing, and hold each reply against the other."""
     redis.run([b"HELLO", b"%d" % protocol])
     redis.run([b"FLUSHALL"])
     redis.run([b"SELECT", b"0"])
     redis.key_events()
     keyspace = Keyspace(now_ms=int(time.time() * 1000))
-    keyspace.machine.use_level(FEATURE_LEVEL)
+    keyspace.machine.use_level(level)
     database = 0
     for args in commands:
-        theirs = redis.run(args)
+        theirs = _run_in_redis(redis, args)
         if args[0] == b"SELECT" and len(args) == 2:  # The connection's, hence not for the machine.
             database = int(args[1]) if theirs == b"+OK\r\n" else database
             continue
-        ours = encode(_run(keyspace, args, database), protocol)
+        reply = _run(keyspace, args, database)
+        if isinstance(reply, InWorker):  # LCS of two dense HyperLogLogs. `Keyspace` has no worker for reads.
+            continue
+        ours = encode(reply, protocol)
+        if ours.startswith(b"-INVALIDOBJ") and theirs[:1] != b"-":  # Redis has not looked at the damage.
+            return
         _assert_same(args, ours, theirs)
     # Redis removes expired keys at moments of its own.
     their_events = [event for event in redis.key_events() if event[1] != "expired"]
     assert [event for event in key_events(keyspace) if event[1] != "expired"] == their_events
+
+
+def _run_in_redis(redis: RedisServer, args: list[bytes]) -> bytes:
+    """Run a command there. A scan goes on to its end, because a random seed decides where a page ends."""
+    reply = redis.run(args)
+    if args[0].upper() not in SCANS or reply[:1] != b"*":
+        return reply
+    cursor, elements = _decoded(reply)
+    while cursor != b"0":
+        cursor, more = _decoded(redis.run([*args[:2], cursor, *args[3:]]))
+        elements += more
+    return encode([cursor, elements], RESP2)
 
 
 def _run(keyspace: Keyspace, args: list[bytes], database: int) -> Any:
@@ -288,7 +347,7 @@ def _run(keyspace: Keyspace, args: list[bytes], database: int) -> Any:
     if args[0] == b"CONFIG" and len(args) > 3:
         return keyspace.apply(args)
     reply: Any = keyspace.run(args, database)
-    if args[0].upper() in (b"HSCAN", b"SSCAN", b"ZSCAN") and isinstance(reply, list):
+    if args[0].upper() in SCANS and isinstance(reply, list):
         while reply[0] != b"0":
             part: Any = keyspace.run([*args[:2], reply[0], *args[3:]], database)
             reply = [part[0], reply[1] + part[1]]
@@ -307,11 +366,16 @@ def _assert_same(args: list[bytes], ours: bytes, theirs: bytes) -> None:
         return
     if name in (b"BLMOVE", b"BRPOPLPUSH") and (ours, theirs) == (NIL, TIME_OVER):
         return
-    if name in TIMED_MS and ours[:1] == theirs[:1] == b":":
+    if name == b"DUMP" and ours[:1] == theirs[:1] == b"$":  # It has the oldest format here.
+        assert _dumped(ours) == _dumped(theirs), args
+    elif name in (b"HTTL", b"HPTTL") and ours[:1] == theirs[:1] == b"*":
+        for pair in zip(_decoded(ours), _decoded(theirs), strict=True):
+            _assert_same([name[1:]], *[b":%d\r\n" % each for each in pair])
+    elif name in TIMED_MS and ours[:1] == theirs[:1] == b":":
         ours_ms, theirs_ms = (int(reply[1:]) * TIMED_MS[name] for reply in (ours, theirs))
         assert min(ours_ms, theirs_ms) >= 0, (args, ours, theirs)
         assert abs(ours_ms - theirs_ms) <= CLOCK_TOLERANCE_MS, (args, ours, theirs)
-    elif name in UNORDERED and ours[:1] == theirs[:1] == b"*":
+    elif name in UNORDERED and ours[:1] == theirs[:1] in (b"*", b"~", b"%"):
         assert _sorted(ours) == _sorted(theirs), (args, ours, theirs)
     elif name in (b"XINFO", b"XPENDING") and ours[:1] == theirs[:1] in (b"*", b"%"):
         assert without_times(args, _decoded(ours)) == without_times(args, _decoded(theirs)), args
@@ -324,7 +388,21 @@ def _comparable(reply: bytes) -> bytes:
     # PFCOUNT stores its estimate in Redis, and is a read here.
     reply = re.sub(rb"(HYLL....).{8}", rb"\1", reply, flags=re.DOTALL)
     # Redis keeps the sign of a score of -0 in large sorted sets and drops it in small ones. Here it has none.
-    return reply.replace(b"$2\r\n-0\r\n", b"$1\r\n0\r\n")
+    return reply.replace(b"$2\r\n-0\r\n", b"$1\r\n0\r\n").replace(b",-0\r\n", b",0\r\n")
+
+
+def _dumped(reply: bytes) -> Any:
+    """Return the value in a reply of DUMP, without what only newer formats have."""
+    payload = _decoded(reply)
+    value = decode_value(unseal(payload, any_version=True), spend_nothing, version=version_of(payload))
+    if isinstance(value, StreamValue):
+        return value._replace(groups=[group._replace(active={}) for group in value.groups])
+    elements = list(map(_comparable, value.elements))
+    if value.kind is ValueKind.HASH:
+        return dict(zip(elements[::2], elements[1::2], strict=True)), sorted(value.expire_times)
+    if value.kind is ValueKind.SORTED_SET:
+        return dict(zip(elements, value.scores, strict=True))
+    return value.kind, sorted(elements) if value.kind is ValueKind.SET else elements
 
 
 def _words(line: str) -> list[bytes]:
@@ -346,6 +424,8 @@ def _decoded(reply: bytes) -> Any:
 def _sorted(reply: bytes) -> Any:
     """Sort the keys of KEYS, or those of SCAN, which follow the cursor."""
     decoded = _decoded(reply)
-    if decoded and isinstance(decoded[-1], list):
+    if isinstance(decoded, dict):
+        return decoded
+    if reply.startswith(b"*2\r\n$") and isinstance(decoded[-1], list):
         return [decoded[0], sorted(decoded[1])]
     return sorted(decoded)

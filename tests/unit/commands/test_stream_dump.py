@@ -1,10 +1,8 @@
-"""redis-server 7.0 and this server restore the streams that the other one dumps, and both dump the same
-bytes. Damaged payloads are refused and change nothing."""
+"""Redis 7.4 and this server restore the streams that the other one dumps. DUMP has the bytes of Redis 7.0.
+Damaged payloads are refused and change nothing."""
 
 import random
-import tempfile
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any, Final
 
 import hiredis
@@ -12,17 +10,21 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import WRITE_WORK_MAX
-from respraft.rdb.dump import seal, unseal
+from respraft.keyspace.lists import spend_nothing
+from respraft.rdb.dump import seal, unseal, version_of
 from respraft.rdb.listpack import encode_listpack
 from respraft.rdb.primitives import encode_string
-from respraft.rdb.streams import FORM, FORM_BEFORE_7
+from respraft.rdb.streams import FORM, FORM_BEFORE_7, encode_stream
+from respraft.rdb.values import decode_value, version_for
+from respraft.rdb.versions import REDIS_7_0
 from respraft.resp.replies import RESP2, encode
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.streams import STREAMS, large_stream
-from tests.unit.commands.redis_server import RedisServer
+from tests.unit.commands.redis_server import FROZEN, REFERENCE, RedisServer, reference
 
-requires_redis: Final = pytest.mark.requires_tool("redis-server")
+requires_redis: Final = pytest.mark.requires_tool(REFERENCE)
 
 KEY: Final = b"a"
 LOOKS: Final = ([b"XINFO", b"STREAM", KEY, b"FULL", b"COUNT", b"0"], [b"XINFO", b"GROUPS", KEY])
@@ -44,12 +46,16 @@ START: Final = [
 
 @pytest.fixture(scope="module")
 def redis() -> Iterator[RedisServer]:
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as server:
+    with reference(REFERENCE) as server:
         yield server
 
 
 class Ours(Keyspace):
     """Answers with the bytes that a client gets."""
+
+    def __init__(self, level: int = FEATURE_LEVEL) -> None:
+        super().__init__()
+        self.machine.use_level(level)
 
     def answer(self, args: list[bytes]) -> bytes:
         return encode(self.run(args), RESP2)
@@ -69,10 +75,21 @@ def looks(run: Any) -> list[Any]:
     return shown
 
 
-def exchange(redis: RedisServer, commands: list[list[bytes]]) -> tuple[bytes | None, bytes | None]:
+def with_seen_as_active(shown: Any) -> Any:
+    """Return what `looks` shows after RESTORE of a format without active-times."""
+    if not isinstance(shown, list):
+        return shown
+    if shown[2:5:2] == [b"seen-time", b"active-time"]:
+        return [*shown[:5], shown[3], *shown[6:]]
+    return list(map(with_seen_as_active, shown))
+
+
+def exchange(
+    redis: RedisServer, commands: list[list[bytes]], level: int = FEATURE_LEVEL
+) -> tuple[bytes | None, bytes | None]:
     """Run commands on both sides and swap what they dump; return both dumps."""
     redis.run([b"FLUSHALL"])
-    ours = Ours()
+    ours = Ours(level)
     for command in commands:
         redis.run(command)
         ours.run(command)
@@ -85,7 +102,7 @@ def exchange(redis: RedisServer, commands: list[list[bytes]]) -> tuple[bytes | N
         assert ours.answer([b"RESTORE", KEY, b"0", dumps[0], b"REPLACE"]) == b"+OK\r\n"
         assert redis.run([b"RESTORE", KEY, b"0", dumps[1], b"REPLACE"]) == b"+OK\r\n"
         assert looks(ours.answer) == theirs_before
-        assert looks(redis.run) == ours_before
+        assert looks(redis.run) == with_seen_as_active(ours_before)
     return dumps
 
 
@@ -103,18 +120,31 @@ def test_large_streams_can_be_exchanged(redis: RedisServer, seed: int) -> None:
     exchange(redis, large_stream(seed, 1000))
 
 
-@requires_redis
-def test_a_stream_without_deleted_entries_has_the_bytes_of_redis(redis: RedisServer) -> None:
+@pytest.mark.requires_tool(FROZEN)
+def test_a_stream_without_deleted_entries_has_the_bytes_of_redis_7_0() -> None:
     adds = [command for command in large_stream(2, 1000) if command[0] == b"XADD"]
-    theirs, ours = exchange(redis, adds)
-    assert theirs == ours
+    with reference(FROZEN) as redis:
+        theirs, ours = exchange(redis, adds, level=2)
+        assert theirs == ours
+        theirs, ours = exchange(redis, START, level=2)
+        assert len(theirs) == len(ours)
 
 
 @requires_redis
 def test_groups_can_be_exchanged(redis: RedisServer) -> None:
-    theirs, ours = exchange(redis, START)
-    assert theirs is not None and ours is not None
-    assert len(theirs) == len(ours)
+    _, ours = exchange(redis, START)
+    assert version_of(ours) == REDIS_7_0
+
+
+@requires_redis
+def test_a_payload_of_a_newer_format_keeps_the_active_times(redis: RedisServer) -> None:
+    theirs, _ = exchange(redis, START)
+    redis.run([b"RESTORE", KEY, b"0", theirs, b"REPLACE"])
+    before = looks(redis.run)
+    stream = decode_value(unseal(theirs, any_version=True), spend_nothing, version=version_of(theirs))
+    value = encode_stream(stream, keeps_active=True)
+    assert redis.run([b"RESTORE", KEY, b"0", seal(value, version_for(value)), b"REPLACE"]) == b"+OK\r\n"
+    assert looks(redis.run) == before != with_seen_as_active(before)
 
 
 @requires_redis
@@ -132,9 +162,9 @@ def test_a_stream_of_an_older_version_is_read_as_redis_reads_it(redis: RedisServ
     assert looks(redis.run) == looks(ours.answer)
 
 
-def restored(payload: bytes) -> tuple[bytes, bytes]:
+def restored(payload: bytes, level: int = FEATURE_LEVEL) -> tuple[bytes, bytes]:
     """Restore a payload over a string; return the reply, and what the key is then."""
-    ours = Ours()
+    ours = Ours(level)
     ours.run([b"SET", KEY, b"before"])
     reply = ours.answer([b"RESTORE", KEY, b"0", payload, b"REPLACE"])
     return reply, ours.answer([b"TYPE", KEY])
@@ -199,6 +229,6 @@ def test_a_small_payload_that_grows_when_it_is_decompressed_is_refused_early() -
     node = (7 + 2 * elements).to_bytes(4, "little") + b"\xff\xff" + b"\x01\x01" * elements + b"\xff"
     payload = stream_of(*[node] * 50)
     assert len(payload) < 2 * len(node)
-    reply, kind = restored(payload)
+    reply, kind = restored(payload, level=2)  # Level 3 gives it to a worker.
     assert reply.startswith(b"-ERR command needs too much work")
     assert kind == b"+string\r\n"

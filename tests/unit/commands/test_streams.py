@@ -143,3 +143,33 @@ def test_stream_commands_send_keyspace_notifications() -> None:
 )
 def test_the_keys_follow_the_argument_streams(line: bytes, keys: list[bytes]) -> None:
     assert read_keys(line.split()) == keys
+
+
+def consumer_times(keyspace):
+    return {each[b"name"]: (each[b"idle"], each[b"inactive"]) for each in keyspace("XINFO CONSUMERS s g")}
+
+
+@pytest.mark.parametrize(
+    ("line", "inactive_ms"),
+    [
+        ("XREADGROUP GROUP g old STREAMS s >", 5),
+        ("XREADGROUP GROUP g old NOACK STREAMS s >", 105),
+        ("XREADGROUP GROUP g old STREAMS s 0", 105),
+        ("XCLAIM s g old 0 1-1", 5),
+        ("XCLAIM s g old 1000 1-1", 105),
+        ("XAUTOCLAIM s g old 0 0", 5),
+        ("XAUTOCLAIM s g old 1000 0", 105),
+    ],
+)
+def test_a_consumer_of_level_2_is_active_when_an_entry_becomes_pending_for_it(line, inactive_ms):
+    keyspace = Keyspace()
+    keyspace.machine.use_level(2)
+    for each in ("XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g old STREAMS s >"):
+        keyspace(each)
+    keyspace("XADD s 2-1 a b")
+    keyspace.machine.use_level(3)
+    keyspace.now_ms += 100
+    assert consumer_times(keyspace) == {b"old": (100, 100)}
+    keyspace(line)
+    keyspace.now_ms += 5
+    assert consumer_times(keyspace) == {b"old": (5, inactive_ms)}

@@ -99,8 +99,9 @@ def test_trimming_by_spans_gives_the_replies_of_level_2(seed: int, monkeypatch: 
         trim = rng.choice([bound.replace("?", "="), bound.replace("?", "~") + f" LIMIT {rng.randrange(40)}"])
         lines += [f"XDEL s {' '.join(map(str, near))}", f"XTRIM s {trim}", "XINFO STREAM s FULL COUNT 0"]
         if rng.random() < 0.1:
+            lines += ["XTRIM s MAXLEN 0", f"XSETID s {last + 1} MAXDELETEDID 0-1"]
             last //= 2
-            lines += ["XTRIM s MAXLEN 0", f"XSETID s {last}"]
+            lines.append(f"XSETID s {last}-1")
         for line in lines:
             expected = repr(both[0](line))
             if "StopIteration" not in expected:  # Level 2 fails without `Compat.passes_empty_nodes`.

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from respraft.resp import errors
+from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.replies import (
     NULL_ARRAY,
     OK,
@@ -46,7 +47,7 @@ from respraft.resp.replies import (
         (1.5, b"$3\r\n1.5\r\n", b",1.5\r\n"),
         (BigNumber(b"12"), b"$2\r\n12\r\n", b"(12\r\n"),
         (3.0, b"$1\r\n3\r\n", b",3\r\n"),
-        (0.1, b"$19\r\n0.10000000000000001\r\n", b",0.10000000000000001\r\n"),
+        (0.1, b"$3\r\n0.1\r\n", b",0.1\r\n"),
         (float("inf"), b"$3\r\ninf\r\n", b",inf\r\n"),
         (float("-inf"), b"$4\r\n-inf\r\n", b",-inf\r\n"),
         (None, b"$-1\r\n", b"_\r\n"),
@@ -101,8 +102,13 @@ def test_many_strings_are_encoded_before_the_others(
 
 
 @given(st.floats(allow_nan=False))
-def test_digits_of_floats_are_those_of_redis(number: float) -> None:
-    assert encode(number, RESP3) == b",%.17g\r\n" % number
+def test_floats_of_earlier_levels_have_17_digits(number: float) -> None:
+    digits = b"%.17g" % number
+    reply = with_earlier_doubles([Pairs([(b"a", number)]), {number: 1}])
+    assert encode(reply, RESP3) == b"*2\r\n*1\r\n*2\r\n$1\r\na\r\n,%b\r\n%%1\r\n,%b\r\n:1\r\n" % (
+        digits,
+        digits,
+    )
 
 
 def test_replies_follow_each_other() -> None:

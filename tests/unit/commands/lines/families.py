@@ -3,6 +3,7 @@
 from typing import Final
 
 from tests.unit.commands.lines.bitmaps import BITMAPS
+from tests.unit.commands.lines.field_expiry import FIELD_EXPIRY
 from tests.unit.commands.lines.geo import GEO
 from tests.unit.commands.lines.hashes import HASHES
 from tests.unit.commands.lines.hyperloglog import HYPERLOGLOG
@@ -17,6 +18,7 @@ from tests.unit.commands.lines.words import Words
 FAMILIES: Final[dict[str, Words]] = {
     "strings": STRINGS,
     "hashes": HASHES,
+    "hashes with TTLs": FIELD_EXPIRY,
     "lists": LISTS,
     "sets": SETS,
     "sorted sets": SORTED_SETS,

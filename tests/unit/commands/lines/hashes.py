@@ -27,6 +27,10 @@ HASHES: Final = st.one_of(
     joined(line(b"HRANDFIELD", KEY, _ALL), options(line(one_of(b"WITHVALUES withvalues x")), most=2)),
     joined(
         line(b"HSCAN", KEY, one_of(b"0 0 0 0 x")),
-        options(line(b"MATCH", PATTERN), line(b"COUNT", one_of(b"10 1 0 x")), line(one_of(b"COUNT TYPE x"))),
+        options(
+            line(b"MATCH", PATTERN),
+            line(b"COUNT", one_of(b"10 1 0 x")),
+            line(one_of(b"COUNT TYPE NOVALUES x")),
+        ),
     ),
 )

@@ -24,13 +24,13 @@ LISTS: Final = st.one_of(
     ),
     line(b"LINDEX", KEY, _INDEX),
     line(one_of(b"LRANGE LTRIM"), KEY, _INDEX, _INDEX),
-    line(b"LSET", KEY, _INDEX, _ELEMENT),
+    line(b"LSET", KEY, one_of(b"0 0 1 2 3 -1 -2 -4 100 -100 x"), _ELEMENT),  # Redis 7.4 cuts it to 32 bits.
     line(b"LINSERT", KEY, one_of(b"BEFORE AFTER after x"), _ELEMENT, _ELEMENT),
     line(b"LREM", KEY, st.one_of(_INDEX, INTEGER), _ELEMENT),
     joined(
         line(b"LPOS", KEY, _ELEMENT),
         options(
-            line(b"RANK", one_of(b"1 2 3 -1 -2 0 x 9223372036854775807")),
+            line(b"RANK", one_of(b"1 2 3 -1 -2 0 x 9223372036854775807 -9223372036854775808")),
             line(one_of(b"COUNT MAXLEN"), _COUNT),
             line(one_of(b"RANK x")),
         ),

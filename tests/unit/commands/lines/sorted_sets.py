@@ -12,7 +12,8 @@ from tests.unit.commands.lines.words import KEY, KEYS, PATTERN, Words, joined, l
 
 _MEMBER: Final = st.sampled_from([b"a", b"b", b"c", b"", b"\x00\xff\r\n", b"x" * 70])
 _SCORE: Final = one_of(
-    b"0 1 1 2 3 -1 0.1 1.5 -2.5 1e20 3e-7 17179869184.5 0x10 inf -inf +inf nan 1e400 1e-400 x  -0"
+    b"0 1 1 2 3 -1 0.1 1.5 -2.5 1e17 1e20 1e23 3e-7 1798234567.123 17179869184.5 "
+    b"0x10 inf -inf +inf nan 1e400 1e-400 x  -0"
 )
 _PAIRS: Final = st.lists(st.tuples(_SCORE, _MEMBER), min_size=1, max_size=5).map(
     lambda pairs: [word for pair in pairs for word in pair]
@@ -53,6 +54,7 @@ SORTED_SETS: Final = st.one_of(
     line(b"ZINCRBY", KEY, _SCORE, _MEMBER),
     joined(line(one_of(b"ZREM ZMSCORE"), KEY), st.lists(_MEMBER, min_size=1, max_size=3)),
     line(one_of(b"ZSCORE ZRANK ZREVRANK"), KEY, _MEMBER),
+    line(one_of(b"ZRANK ZREVRANK"), KEY, _MEMBER, one_of(b"WITHSCORE withscore x")),
     line(one_of(b"ZCARD ZPOPMIN ZPOPMAX"), KEY),
     line(one_of(b"ZPOPMIN ZPOPMAX"), KEY, _COUNT),
     joined(

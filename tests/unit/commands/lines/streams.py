@@ -13,8 +13,8 @@ from hypothesis.strategies import SearchStrategy
 
 from tests.unit.commands.lines.words import INTEGER, Words, joined, line, one_of, options
 
-_VARIABLE: Final = (b"idle", b"radix-tree-nodes")
-"""Parts of XINFO that are not compared. The nodes are those of a tree that only Redis has."""
+_VARIABLE: Final = (b"idle", b"inactive", b"radix-tree-nodes")
+"""Parts of XINFO of which only -1 is compared. The nodes are those of a tree that only Redis has."""
 
 SINCE_2001_MS: Final = 1_000_000_000_000
 """A larger number in a reply is a moment, in Unix ms."""
@@ -49,7 +49,7 @@ _TRIMMING: Final = options(
     line(b"LIMIT", one_of(b"0 1 5 -1 x")),
     most=1,
 )
-_KEY_AND_ID: Final = st.lists(st.tuples(_KEY, one_of(b"> 0 0 0 0 1-1 $ x")), min_size=1, max_size=3).map(
+_KEY_AND_ID: Final = st.lists(st.tuples(_KEY, one_of(b"> > 0 0 0 1-1 $ + x")), min_size=1, max_size=3).map(
     lambda pairs: [key for key, _ in pairs] + [entry_id for _, entry_id in pairs]
 )
 _IDS: Final = st.lists(_ID, min_size=1, max_size=4)
@@ -92,7 +92,7 @@ _GROUPS: Final[Words] = st.one_of(
     line(b"XGROUP", b"CREATE", _KEY, _GROUP, one_of(b"0 $ 1-1"), b"MKSTREAM"),
     joined(
         line(b"XGROUP", one_of(b"CREATE create SETID"), _KEY, _GROUP, _ID),
-        options(line(b"MKSTREAM"), line(b"ENTRIESREAD", one_of(b"0 1 3 -1 -2 x")), most=2),
+        options(line(b"MKSTREAM"), line(b"ENTRIESREAD", one_of(b"0 1 3 9 -1 -2 x")), most=2),
     ),
     line(b"XGROUP", b"SETID", _KEY, _GROUP, one_of(b"0 0 0 1-1 $ 2-1 +")),
     line(b"XGROUP", b"DESTROY", _KEY, one_of(b"g h h h")),
@@ -116,6 +116,7 @@ _GROUPS: Final[Words] = st.one_of(
         options(line(b"COUNT", one_of(b"1 2 3 0 x")), line(b"JUSTID"), line(b"x"), most=2),
     ),
     line(b"XINFO", one_of(b"STREAM GROUPS x"), _KEY),
+    line(b"XINFO", b"GROUPS", b"a"),
     line(b"XINFO", b"CONSUMERS", _KEY, _GROUP),
 )
 
@@ -161,11 +162,12 @@ def _masked(reply: Any) -> Any:
     if isinstance(reply, int) and reply > SINCE_2001_MS:
         return "moment"
     if isinstance(reply, dict):  # RESP3
-        return {name: name in _VARIABLE or _masked(value) for name, value in reply.items()}
+        return {name: value == -1 if name in _VARIABLE else _masked(value) for name, value in reply.items()}
     if not isinstance(reply, list):
         return reply
     masked = list(map(_masked, reply))
     for name in _VARIABLE:
         if name in masked[::2]:
-            masked[2 * masked[::2].index(name) + 1] = name
+            at = 2 * masked[::2].index(name) + 1
+            masked[at] = masked[at] == -1
     return masked

@@ -27,6 +27,7 @@ from respraft.server.clients.blocking import (
     KEYS_MAX,
     PORTION_MAX,
     RETRY_S,
+    SEEN_LAG_MS,
     SERVE_S_MAX,
     TRIES_MAX,
     BlockedClients,
@@ -788,3 +789,49 @@ def test_a_client_gets_its_element_after_a_long_write_and_never_busy(timeout: in
     node.has_long_write = False
     node.refuse_held()
     assert reply.reply == [b"k", b"a"]
+
+
+def node_with_group() -> Node:
+    node = Node()
+    node.keyspace.machine.use_level(3)
+    node("XGROUP CREATE s g $ MKSTREAM")
+    return node
+
+
+def test_a_consumer_that_waits_again_and_again_seldom_needs_a_log_entry() -> None:
+    node = node_with_group()
+    for _ in range(2 * SEEN_LAG_MS // 1000):
+        reply = node.wait("XREADGROUP GROUP g me BLOCK 1000 STREAMS s >")
+        [consumer] = node.keyspace("XINFO CONSUMERS s g")
+        assert consumer[b"idle"] <= SEEN_LAG_MS and consumer[b"inactive"] == -1
+        node.keyspace.now_ms += 1000
+        node.sleep(1)
+        assert reply.reply is NULL_ARRAY
+    assert node.tries == 2
+
+
+def test_a_new_consumer_gets_nil_at_its_timeout_during_a_long_write() -> None:
+    node = node_with_group()
+    node.has_long_write = True
+    reply = node.wait("XREADGROUP GROUP g me BLOCK 1000 STREAMS s >")
+    node.sleep(1)
+    assert reply.reply is NULL_ARRAY
+
+
+@pytest.mark.parametrize(("change", "code"), [("DEL s", "NOGROUP"), ("SET s x", "WRONGTYPE")])
+def test_all_consumers_of_a_stream_that_goes_get_the_error_of_their_command(change: str, code: str) -> None:
+    node = node_with_group()
+    replies = [node.wait("XREADGROUP GROUP g me BLOCK 0 STREAMS s >") for _ in range(TRIES_MAX + 1)]
+    node(change)
+    node.sleep(CHECK_S)
+    assert set(map(code_of, replies)) == {code}
+
+
+def test_from_level_3_the_order_of_keys_decides_after_a_transaction() -> None:
+    node = node_with_group()
+    reply = node.wait("BLPOP a b 0")
+    node.push("RPUSH b 1", "RPUSH a 2")
+    assert reply.reply == [b"a", b"2"]
+    reply = node.wait("BLPOP c d 0")
+    node("RPUSH d 1", "RPUSH c 2")
+    assert reply.reply == [b"d", b"1"]
