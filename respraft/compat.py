@@ -73,6 +73,10 @@ class _NewerRedis(_Released):
         """The version, replies, errors and number formats are those of Redis 7.4, not of 7.0."""
         self.redis_version: Final = "7.4.7" if level >= 3 else "7.0.15"
         """What HELLO, INFO and scripts report. Clients decide by it which features they use."""
+        self.listpacks: Final = level >= 3
+        """Values have the encodings of Redis 7.4, and a listpack has the order that it has there."""
+        self.short_cursors: Final = level >= 3
+        """Cursors of scans fit a signed 32-bit integer (`keyspace/cursors.py`)."""
         self.stream_options: Final = level >= 3
         """XADD, XTRIM and XREADGROUP have the options of Redis 8.8, and a delivery count stops at 2^63-1."""
         self.newer_payloads: Final = level >= 3

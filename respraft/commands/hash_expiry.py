@@ -209,6 +209,7 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
         expire_at = _parse_expiry(ctx, args[2], unit, command)
         ctx.spend(len(fields))
         changed = ctx.open(Hash, args[1])
+    changed.expect_ttls()
     replies = []
     for field in fields:
         current = _expiry(changed, field)

@@ -163,7 +163,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
 @command("HSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def hscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some fields with their values."""
-    cursor, items, names_only = scan_elements(ctx, args, Hash, itemgetter(0))
+    cursor, items, names_only, _ = scan_elements(ctx, args, Hash, itemgetter(0))
     if names_only:
         return [cursor, [field for field, _ in items]]
     return [cursor, [each for item in items for each in item]]
@@ -202,11 +202,9 @@ def _read_all(ctx: Context, args: Args, shape: Callable[[list[bytes]], Array]) -
         ctx.spend(len(found) // PACKED_PER_ELEMENT)
         return shape(found.flat())
     ctx.budget.spend_bytes(found.size)
-
-    def part(first: int, last: int) -> Array:
-        return shape([each for item in found.items_at(list(range(first, last))) for each in item])
-
-    return read_all(ctx, args, found, found.places, part)
+    return read_all(
+        ctx, args, found, found.places, lambda first, last: shape(found.flat_between(first, last))
+    )
 
 
 def _drawn(ctx: Context, found: Hash, count: int) -> list[tuple[bytes, bytes]]:
@@ -215,6 +213,8 @@ def _drawn(ctx: Context, found: Hash, count: int) -> list[tuple[bytes, bytes]]:
     if not size:
         return []
     spend_on_draws(ctx, found, count, size)
+    if count >= size and ctx.compat.listpacks:
+        return list(found.items())
     if len(found) == size:
         return draw(ctx.random, size, count, found.items_at)
     # Expired fields keep their positions until they are removed, which happens soon.

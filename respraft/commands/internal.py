@@ -10,13 +10,14 @@
 import re
 from typing import Final, NamedTuple
 
+from respraft.compat import Compat
 from respraft.engine.acl import changed, load_user, stored_form, unreadable_error
 from respraft.engine.context import Context
 from respraft.engine.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
 from respraft.engine.numbers import INT64_MAX, parse_int64
-from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
+from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT, OF_LISTPACKS
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString
 
@@ -45,6 +46,8 @@ REPLICATED: Final = {
     "list-max-listpack-size": Limits(-INT32_MAX - 1, INT32_MAX),
     LONG_TIMEOUT: Limits(0, INT32_MAX),
     "set-max-intset-entries": _COUNT,
+    "set-max-listpack-entries": _COUNT,
+    "set-max-listpack-value": _COUNT,
     "stream-node-max-bytes": _SIZE,
     "stream-node-max-entries": _COUNT,
     "watch-history-max-revisions": Limits(0, 10_000_000),
@@ -53,7 +56,11 @@ REPLICATED: Final = {
 }
 """The replicated settings."""
 
-OLD_NAMES: Final = {name.replace("listpack", "ziplist"): name for name in REPLICATED if "listpack" in name}
+OLD_NAMES: Final = {
+    name.replace("listpack", "ziplist"): name
+    for name in REPLICATED
+    if "listpack" in name and name not in OF_LISTPACKS
+}
 """Names from before Redis 7.0, which still work."""
 
 _UNITS: Final = {
@@ -78,7 +85,8 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
     """
     for arg, value in zip(args[2::2], args[3::2], strict=True):
         name = quoted(arg)
-        if name not in DEFAULTS or (name == LONG_TIMEOUT and not ctx.compat.long_commands):
+        is_known = name in DEFAULTS and has_setting(name, ctx.compat)
+        if not is_known or (name == LONG_TIMEOUT and not ctx.compat.long_commands):
             raise refused(name, "there is no such replicated setting")
         ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
@@ -155,6 +163,11 @@ def end(ctx: Context, args: Args) -> SimpleString:
 def kill(_ctx: Context, _args: Args) -> SimpleString:
     """Fail, because no script runs at the same time as a log entry."""
     raise ReplyError("NOTBUSY", "No scripts in execution right now.")
+
+
+def has_setting(name: str, compat: Compat) -> bool:
+    """Tell whether a setting of Redis exists at a feature level."""
+    return compat.listpacks or name not in OF_LISTPACKS
 
 
 def parse_setting(name: str, value: bytes, limits: Limits) -> int:

@@ -1,7 +1,7 @@
 """Commands that work on keys of any type, and on whole databases.
 
-A SCAN cursor is a position in an order that all nodes share (`engine/key_scan.py`). So a client may continue
-a scan on another node, and no node keeps state for a scan.
+A SCAN cursor is a position in an order that all nodes share (`keyspace/cursors.py`). So a client may
+continue a scan on another node, and no node keeps state for a scan.
 """
 
 import re
@@ -15,10 +15,12 @@ from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
 from respraft.engine.glob import compile_filter, compile_glob
 from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_keys
 from respraft.engine.numbers import parse_int64
+from respraft.keyspace.cursors import short_page
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import DATABASES, HASH, LIST, SET, SORTED_SET, STREAM, STRING
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
+from respraft.rdb.primitives import as_integer
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error
 from respraft.resp.replies import OK, SimpleString
 
@@ -167,12 +169,18 @@ def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
 @command("SCAN", arity=-2, flags=READONLY, work=4)
 def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     """Return the next cursor and some keys."""
-    cursor = _parse_cursor(args[1])
+    cursor = _parse_cursor(ctx, args[1])
     pattern, count, type_name, _ = _parse_scan_options(ctx, args, 2)
     count = min(count, SCAN_COUNT_MAX)
-    if ctx.compat.scans_in_bulk:
-        limits = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
-        following, found = matching_keys(ctx, compile_filter(pattern, ctx.spend), cursor, *limits)
+    if ctx.compat.short_cursors:
+        select = compile_filter(pattern, ctx.spend)
+        count, enough = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
+        following, found = short_page(
+            ctx.data.records,
+            cursor,
+            count,
+            lambda place, keys_max, bucket: matching_keys(ctx, select, place, keys_max, enough, bucket),
+        )
     else:
         matches = compile_glob(pattern, ctx.spend)
         following, found = scan_keys(ctx, cursor, count)
@@ -184,7 +192,7 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
 
 def scan_elements(
     ctx: Context, args: list[bytes], kind: type[_Elements], name: Callable[[Any], bytes]
-) -> tuple[bytes, list[Any], bool]:
+) -> tuple[bytes, list[Any], bool, _Elements]:
     """The common part of HSCAN, SSCAN and ZSCAN.
 
     Args:
@@ -194,19 +202,21 @@ def scan_elements(
         name: Returns what the pattern must match in an element.
 
     Returns:
-        The next cursor, some elements as `kind.scan` returns them, and whether only their names are wanted.
+        The next cursor, some elements as `kind.scan` returns them, whether only their names are wanted, and
+        the collection.
     """
-    cursor = _parse_cursor(args[2])
+    cursor = _parse_cursor(ctx, args[2])
     found = ctx.open(kind, args[1])
     if found.empty:  # Redis does not look at the options.
-        return b"0", [], False
+        return b"0", [], False, found
     pattern, count, type_name, names_only = _parse_scan_options(ctx, args, 3)
     if type_name is not None:
         raise syntax_error()
     matches = compile_glob(pattern, ctx.spend, has_limit=not ctx.budget.may_be_long)
-    following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX))
+    following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX), short=ctx.compat.short_cursors)
     ctx.spend(len(elements))
-    return b"%d" % following, [element for element in elements if matches(name(element))], names_only
+    matching = [element for element in elements if matches(name(element))]
+    return b"%d" % following, matching, names_only, found
 
 
 def remove_all(ctx: Context, changed: Hash | Set | SortedSet, names: list[bytes]) -> int:
@@ -256,9 +266,17 @@ def _check_flush_option(args: list[bytes]) -> None:
         raise syntax_error()
 
 
-def _parse_cursor(text: bytes) -> int:
-    """Return the cursor as C's strtoul reads it: 64 bits, unsigned, up to a NUL. A minus wraps around."""
-    match = _CURSOR.fullmatch(text.partition(b"\0")[0])
+def _parse_cursor(ctx: Context, text: bytes) -> int:
+    """Return the cursor as C's strtoul reads it: 64 bits, unsigned, up to a NUL. A minus wraps around.
+
+    Redis 7.4 refuses an empty cursor and a negative integer, and skips white space in front.
+    """
+    text = text.partition(b"\0")[0]
+    if ctx.compat.redis_7_4:
+        if not text.strip() or (text[:1] == b"-" and as_integer(text) is not None):
+            raise ReplyError("ERR", "invalid cursor")
+        text = text.lstrip()
+    match = _CURSOR.fullmatch(text)
     if match is None or (match[1] and not match[2]):
         raise ReplyError("ERR", "invalid cursor")
     value = int(match[2] or b"0")

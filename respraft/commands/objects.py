@@ -29,6 +29,7 @@ from respraft.engine.effects import (
 from respraft.engine.numbers import parse_int32, parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.lists import List
+from respraft.keyspace.member_rows import LISTPACK_MAX
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.record import (
     DATABASES,
@@ -43,25 +44,27 @@ from respraft.keyspace.record import (
     Record,
 )
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
-from respraft.keyspace.sets import PACKED_INTEGERS_MAX, Set
+from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.keyspace.strings import length_of
 from respraft.rdb.dump import seal, unseal, version_of
 from respraft.rdb.primitives import BadValue, ForeignValue, as_integer
 from respraft.rdb.streams import StreamValue, encode_stream, reduce_stream
-from respraft.rdb.values import Kind as ValueKind
 from respraft.rdb.values import (
+    Form,
     Value,
     decode_value,
     encode_hash,
     encode_list,
+    encode_packed_fields,
     encode_set,
     encode_sorted_set,
     encode_text,
     hash_parts,
     version_for,
 )
-from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, is_known
+from respraft.rdb.values import Kind as ValueKind
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, is_known, is_valkey
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply, SimpleString
 
@@ -73,8 +76,6 @@ _CLASSES: Final[dict[int, type[Hash] | type[Set] | type[SortedSet]]] = {
     SET: Set,
     SORTED_SET: SortedSet,
 }
-_ENCODINGS: Final = {LIST: b"quicklist", STREAM: b"stream"}
-"""The types that have only one encoding."""
 
 _WRONG_FOOTER: Final = "DUMP payload version or checksum are wrong"
 
@@ -100,8 +101,10 @@ def encoding(ctx: Context, args: Args) -> bytes | None:
     record = ctx.find(args[2])
     if record is None:
         return None
-    if record.type in _ENCODINGS:
-        return _ENCODINGS[record.type]
+    if record.type == STREAM:
+        return b"stream"
+    if record.type == LIST:  # Opening it is a charge.
+        return ctx.open(List, args[2]).encoding if ctx.compat.listpacks else b"quicklist"
     if record.type != STRING:
         return ctx.open(_CLASSES[record.type], args[2]).encoding
     if as_integer(record.value) is not None and not record.reference:
@@ -229,7 +232,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     if isinstance(value, StreamValue):
         create_stream(ctx, key, value)
     else:
-        _create(ctx, key, value)
+        _create(ctx, key, value, args[3][0])
     if expire_at != NO_EXPIRE_TIME:
         ctx.set_expiry(key, expire_at)
     # An element costs more than in other commands. A large value can be restored nevertheless, but a script
@@ -304,19 +307,22 @@ def encode_value(ctx: Context, key: bytes, record: Record, version: int) -> byte
             if fields.first_expiry != NEVER and version >= REDIS_7_4:
                 ctx.spend(len(fields))
                 return b"".join(parts_with_ttls(ctx, fields, version))
-            return encode_hash(list(fields.items()), packed=fields.encoding == b"listpack")
+            packed = fields.encoding != b"hashtable" and fields.first_expiry == NEVER
+            return encode_hash(list(fields.items()), packed=packed)
         case kind if kind == STREAM:
             return encode_stream(reduce_stream(read_stream(ctx, key), version))
     ordered = ctx.open(SortedSet, key)
     ctx.spend(len(ordered))
     entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in ordered.entries()]
-    return encode_sorted_set(entries, packed=ordered.encoding == b"listpack")
+    return encode_sorted_set(entries, packed=ordered.encoding == b"listpack", shortest=ctx.compat.redis_7_4)
 
 
 def parts_with_ttls(ctx: Context, fields: Hash, version: int) -> Iterator[bytes]:
     """Yield the parts of a hash in which some field has a TTL."""
     unix_ms = ctx.unix_time.from_log
     timed = ((field, value, unix_ms(fields.expire_at(field))) for field, value in fields.items())
+    if fields.encoding == b"listpackex" and len(fields) <= LISTPACK_MAX and not is_valkey(version):
+        return iter([encode_packed_fields(timed)])
     return hash_parts(timed, len(fields), unix_ms(fields.first_expiry), version)
 
 
@@ -336,7 +342,7 @@ def _fill_with_ttls(ctx: Context, new_hash: Hash, value: Value) -> None:
     new_hash.fill_with_ttls(fields, expiries)
 
 
-def _create(ctx: Context, key: bytes, value: Value) -> None:
+def _create(ctx: Context, key: bytes, value: Value, form: int) -> None:
     elements = list(value.elements)
     match value.kind:
         case ValueKind.STRING:
@@ -347,8 +353,8 @@ def _create(ctx: Context, key: bytes, value: Value) -> None:
             ctx.save(key, new_list)
         case ValueKind.SET:
             new_set = ctx.open(Set, key)
-            if ctx.compat.changes_in_bulk and len(elements) > PACKED_INTEGERS_MAX:
-                new_set.fill(elements)
+            if ctx.compat.changes_in_bulk:
+                new_set.fill(elements, b"listpack" if form == Form.SET_LISTPACK else b"intset")
             else:
                 for member in elements:
                     new_set.add(member)

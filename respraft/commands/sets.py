@@ -25,12 +25,15 @@ from respraft.engine.effects import GENERIC_EVENT, SET_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64_within
 from respraft.engine.sampling import draw
 from respraft.engine.sliced_reads import read_all
-from respraft.keyspace.sets import Set
+from respraft.keyspace.sets import Set, collected
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply
 
 _LIMITED_AT_ONCE: Final = 1000
 """Members that SINTERCARD with a limit looks at before it checks the limit."""
+
+_POPPED_PER_MOVED: Final = 5
+"""If SPOP takes so many members for each one that stays, Redis builds a new set."""
 
 
 @command("SADD", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
@@ -68,7 +71,7 @@ def smove(ctx: Context, args: Args) -> int:
     if not source.remove(member):
         return 0
     ctx.save(source_key, source, SET_EVENT, "srem")
-    if target.add(member):
+    if target.add_all([member]):
         ctx.save(target_key, target, SET_EVENT, "sadd")
     return 1
 
@@ -101,14 +104,14 @@ def smembers(ctx: Context, args: Args) -> Reply:
         return SetReply(list(found.members()))
     ctx.budget.spend_bytes(found.size)
     return read_all(
-        ctx, args, found, len(found), lambda first, last: SetReply(found.members_at(list(range(first, last))))
+        ctx, args, found, len(found), lambda first, last: SetReply(found.members_between(first, last))
     )
 
 
 @command("SSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def sscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     """Return the next cursor, and some members."""
-    cursor, members, _ = scan_elements(ctx, args, Set, bytes)
+    cursor, members, _, _ = scan_elements(ctx, args, Set, bytes)
     return [cursor, members]
 
 
@@ -122,10 +125,13 @@ def spop(ctx: Context, args: Args) -> bytes | SetReply | None:
     members = _drawn(ctx, changed, count)
     if members:
         if len(members) == len(changed):
+            members = _collected(ctx, members)[0]
             changed.fill([])
         else:
             spend_on_pops(ctx, changed, len(members))
             remove_all(ctx, changed, members)
+            if _is_rebuilt(ctx, changed, len(members)):
+                changed.fill(list(changed.members()), b"listpack")
         ctx.save(args[1], changed, SET_EVENT, "spop")
     if len(args) == 3:
         return SetReply(members)
@@ -147,13 +153,13 @@ def srandmember(ctx: Context, args: Args) -> bytes | list[bytes] | None:
 @command("SUNION", arity=-2, flags=READONLY, keys=ALL)
 def sunion(ctx: Context, args: Args) -> SetReply:
     """Return the members that any of the sets has."""
-    return SetReply(_union(ctx, _open_all(ctx, args[1:])))
+    return SetReply(_union(ctx, _open_all(ctx, args[1:]))[0])
 
 
 @command("SUNIONSTORE", arity=-3, flags=WRITE | DENY_OOM, keys=ALL)
 def sunionstore(ctx: Context, args: Args) -> int:
     """Store the members that any of the sets has; return how many they are."""
-    return _store(ctx, args[1], _union(ctx, _open_all(ctx, args[2:])), "sunionstore")
+    return _store(ctx, args[1], *_union(ctx, _open_all(ctx, args[2:])), "sunionstore")
 
 
 @command("SINTER", arity=-2, flags=READONLY, keys=ALL)
@@ -165,7 +171,7 @@ def sinter(ctx: Context, args: Args) -> SetReply:
 @command("SINTERSTORE", arity=-3, flags=WRITE | DENY_OOM, keys=ALL)
 def sinterstore(ctx: Context, args: Args) -> int:
     """Store the members that all sets have; return how many they are."""
-    return _store(ctx, args[1], _intersection(ctx, _open_all(ctx, args[2:])), "sinterstore")
+    return _store(ctx, args[1], _intersection(ctx, _open_all(ctx, args[2:])), b"intset", "sinterstore")
 
 
 @command("SINTERCARD", arity=-3, flags=READONLY, more_keys=counted(1))
@@ -187,13 +193,13 @@ def sintercard(ctx: Context, args: Args) -> int:
 @command("SDIFF", arity=-2, flags=READONLY, keys=ALL)
 def sdiff(ctx: Context, args: Args) -> SetReply:
     """Return the members of the first set that no other set has."""
-    return SetReply(_difference(ctx, _open_all(ctx, args[1:])))
+    return SetReply(_difference(ctx, _open_all(ctx, args[1:]))[0])
 
 
 @command("SDIFFSTORE", arity=-3, flags=WRITE | DENY_OOM, keys=ALL)
 def sdiffstore(ctx: Context, args: Args) -> int:
     """Store the members of the first set that no other set has; return how many they are."""
-    return _store(ctx, args[1], _difference(ctx, _open_all(ctx, args[2:])), "sdiffstore")
+    return _store(ctx, args[1], *_difference(ctx, _open_all(ctx, args[2:])), "sdiffstore")
 
 
 def _open_all(ctx: Context, keys: Sequence[bytes]) -> list[Set]:
@@ -209,8 +215,20 @@ def _members(ctx: Context, found: Set) -> list[bytes]:
     return list(found.members())
 
 
-def _union(ctx: Context, sets: list[Set]) -> list[bytes]:
-    return list(dict.fromkeys([member for each in sets for member in _members(ctx, each)]))
+def _collected(ctx: Context, members: list[bytes]) -> tuple[list[bytes], bytes]:
+    """Return order and encoding of a result, which Redis collects in a new set."""
+    return collected(ctx.data.settings, members) if ctx.compat.listpacks else (members, b"intset")
+
+
+def _is_rebuilt(ctx: Context, changed: Set, popped: int) -> bool:
+    """Tell whether SPOP has left so little of a hash table that Redis moves the rest into a listpack."""
+    few = len(changed) <= min(popped // _POPPED_PER_MOVED, ctx.data.settings.set_max_listpack_entries)
+    return few and ctx.compat.listpacks and changed.encoding == b"hashtable"
+
+
+def _union(ctx: Context, sets: list[Set]) -> tuple[list[bytes], bytes]:
+    """Return the members that any of the sets has, and their encoding."""
+    return _collected(ctx, list(dict.fromkeys([member for each in sets for member in _members(ctx, each)])))
 
 
 def _intersection(ctx: Context, sets: list[Set], limit: int = 0) -> list[bytes]:
@@ -230,12 +248,17 @@ def _intersection(ctx: Context, sets: list[Set], limit: int = 0) -> list[bytes]:
     return common
 
 
-def _difference(ctx: Context, sets: list[Set]) -> list[bytes]:
-    """Return the members of the first set that no other set has."""
+def _difference(ctx: Context, sets: list[Set]) -> tuple[list[bytes], bytes]:
+    """Return the members of the first set that no other set has, and their encoding."""
     members = _members(ctx, sets[0])
+    sizes = [len(each) for each in sets if not each.empty]
+    # If the other sets are small, Redis copies the first one, and removes members from the copy.
+    copies = len(members) * len(sizes) // 2 > sum(sizes)
+    if copies:
+        members, encoding = _collected(ctx, members)
     for other in sets[1:]:
         members = _filtered(ctx, members, other, wanted=False)
-    return members
+    return (members, encoding) if copies else _collected(ctx, members)
 
 
 def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -> list[bytes]:
@@ -246,13 +269,13 @@ def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -
     ]
 
 
-def _store(ctx: Context, key: bytes, members: list[bytes], event: str) -> int:
+def _store(ctx: Context, key: bytes, members: list[bytes], encoding: bytes, event: str) -> int:
     """Replace the value of a key with a set of these members; return their number."""
     replaced = ctx.delete(key)
     ctx.spend(len(members))
     if members:
         new = ctx.open(Set, key)
-        new.fill(members)
+        new.fill(members, encoding)
         ctx.save(key, new, SET_EVENT, event)
     elif replaced:
         ctx.notify(GENERIC_EVENT, "del", key)
@@ -263,4 +286,6 @@ def _drawn(ctx: Context, found: Set, count: int) -> list[bytes]:
     """Sample random members; see `engine/sampling.py` for the count."""
     size = len(found)
     spend_on_draws(ctx, found, count, size)
+    if count >= size and ctx.compat.listpacks:
+        return list(found.members())
     return draw(ctx.random, size, count, found.members_at) if size and count else []

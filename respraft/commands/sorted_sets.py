@@ -33,11 +33,14 @@ from respraft.engine.sampling import draw
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
 from respraft.keyspace.record import SORTED_SET
 from respraft.keyspace.sorted_sets import SortedSet
+from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError, syntax_error, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, NullArray, Pairs, Reply
 
 _DRAWN_WITH_SCORES_MAX: Final = INT64_MAX // 2
 """The highest count that Redis takes for ZRANDMEMBER ... WITHSCORES."""
+
+_MEMBER: Final = itemgetter(slice(SCORE_BYTES, None))
 
 
 class _AddOptions(NamedTuple):
@@ -73,6 +76,8 @@ def zadd(ctx: Context, args: list[bytes]) -> int | float | None:
         return _increment(ctx, args[1], changed, scores[0], args[-1], options)
     before = len(changed)
     members = args[first + 1 :: 2]
+    if pairs > 1:
+        changed.expect(pairs)
     if options is _NO_OPTIONS:
         updated = changed.put_all(members, scores)
     else:
@@ -231,13 +236,14 @@ def zrandmember(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | Pairs 
 @command("ZSCAN", arity=-3, flags=READONLY, keys=FIRST)
 def zscan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     """ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]."""
-    cursor, entries, names_only = scan_elements(ctx, args, SortedSet, itemgetter(slice(SCORE_BYTES, None)))
+    cursor, entries, names_only, found = scan_elements(ctx, args, SortedSet, _MEMBER)
     if names_only:
         return [cursor, members_of(entries)]
-    # Scores are bulk strings here, whatever the client's protocol.
+    # Scores are bulk strings here, whatever the client's protocol. Only a listpack has their shortest form.
+    digits = format_double if ctx.compat.redis_7_4 and found.encoding == b"listpack" else b"%.17g".__mod__
     return [
         cursor,
-        [part for entry in entries for part in (entry[SCORE_BYTES:], b"%.17g" % decode_score(entry))],
+        [part for entry in entries for part in (entry[SCORE_BYTES:], digits(decode_score(entry)))],
     ]
 
 
@@ -336,6 +342,8 @@ def _drawn(ctx: Context, found: SortedSet, count: int) -> list[bytes]:
     spend_on_draws(ctx, found, count, size)
     if found.empty or not count:
         return []
+    if count >= size and ctx.compat.listpacks:
+        return list(found.entries(reverse=True))
     entries = draw(ctx.random, size, count, found.entries_at)
     if count < 0:
         ctx.budget.hold(sum(map(len, entries)))  # The reply has a copy of each one that repeats.

@@ -160,6 +160,7 @@ class Executor:
         """Run the next commands with these switches."""
         self.context.compat = self.budget.compat = self.resolver.users.compat = compat
         self._keyspace.removals.active = compat.exact_revisions
+        self._keyspace.settings.listpacks = compat.listpacks
 
     # One command.
 

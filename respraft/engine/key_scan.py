@@ -31,11 +31,17 @@ Select: TypeAlias = Callable[[list[bytes]], list[bytes]]
 
 
 def matching_keys(
-    ctx: Context, select: Select, cursor: int = 0, keys_max: int = PLACES, enough: int = PLACES
+    ctx: Context,
+    select: Select,
+    cursor: int = 0,
+    keys_max: int = PLACES,
+    enough: int = PLACES,
+    bucket: int = 1,
 ) -> tuple[int, list[bytes]]:
     """Return the next cursor as `scan_keys` does, and the keys up to it that `select` returns.
 
-    It ends after a look at about `keys_max` keys, or when it has found `enough`.
+    It ends after a look at about `keys_max` keys, or when it has found `enough`. The keys of a bucket of
+    so many places are returned together, and the cursor is where the next bucket begins.
     """
     if not 0 <= cursor < PLACES:
         return 0, []
@@ -46,7 +52,7 @@ def matching_keys(
         size = min(BLOCK_KEYS, keys_max, enough)
         block: list[bytes] = []
         last, block_bytes = ahead, 0
-        while ahead and (len(block) < size or ahead[:PLACE_BYTES] == last[:PLACE_BYTES]):
+        while ahead and (len(block) < size or place_of(ahead) ^ place_of(last) < bucket):
             block.append(ahead[PLACE_BYTES:])
             block_bytes += len(ahead)
             if block_bytes > LARGE_ROW_BYTES:
@@ -57,7 +63,7 @@ def matching_keys(
         selected = select(block)
         ctx.budget.hold(sum(map(len, selected)))
         found += selected
-    return place_of(ahead), _without_expired(ctx, found)
+    return place_of(ahead) & -bucket, _without_expired(ctx, found)
 
 
 def all_keys(ctx: Context) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ from itertools import islice
 from typing import Final
 
 from respraft.keyspace.ranks import Ranks
-from respraft.keyspace.record import NEVER, NO_EXPIRE_TIME
+from respraft.keyspace.record import NEVER, NO_EXPIRE_TIME, PLACE_BYTES
 from respraft.keyspace.rows import Rows
 
 HEAD_BYTES: Final = 24
@@ -68,6 +68,11 @@ class FieldExpiry:
             self._rows.delete(_BY_FIELD + field)
         if old:
             self._remove(old, _BY_TIME + _long(old) + field)
+
+    def by_field(self) -> dict[bytes, int]:
+        """Return all expire times. These fields have no place in front."""
+        keys = self._rows.keys(_BY_TIME + _long(self.first), _BY_TIME + _long(self.last + 1))
+        return {key[9 + PLACE_BYTES :]: int.from_bytes(key[1:9], "big") for key in keys}
 
     def due(self, time_ms: int) -> int:
         """Return how many fields expire at or before a time."""

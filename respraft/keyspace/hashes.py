@@ -10,6 +10,10 @@ The record has the parts in brackets if some field has a TTL. The times are the 
 *end*: when the last field expires, and the key with it. `record.py` reads them, because the keyspace removes
 expired fields.
 
+A listpack keeps the order in which its fields were added, also in rows. In Redis, a field that gets a TTL
+moves in front of all that expire at the same time or later, and one that loses it moves to the end. Here they
+move to the front or to the end, and a read sorts the fields by their expire times.
+
 An expired field is invisible even before it is removed: `hide` sets the current time.
 """
 
@@ -20,7 +24,7 @@ from typing import ClassVar, Final
 from respraft.keyspace import packed_pairs
 from respraft.keyspace.database import Database
 from respraft.keyspace.hash_expiry import FieldExpiry
-from respraft.keyspace.member_rows import HEAD_BYTES, MemberRows
+from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, HEAD_BYTES, LISTPACK_MAX, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, EMPTY, PAIR_BYTES
 from respraft.keyspace.ranks import are_many
 from respraft.keyspace.record import (
@@ -47,6 +51,12 @@ PACKED_AGAIN_MAX: Final = 32
 
 _HASHTABLE: Final = 1
 """Flag: Redis would not keep the hash as a listpack. It is never cleared."""
+
+_LISTPACKEX: Final = 2
+"""Flag: it is a listpack in which some field has had a TTL."""
+
+_ORDERED: Final = 4
+"""Flag: the rows have an order of insertion. Those of feature levels below 3 have none."""
 
 _EXPIRY_BYTES: Final = 8
 _TIMES_END: Final = 17
@@ -93,13 +103,17 @@ class Hash:
         if not value:
             return
         flags = value[0]
-        self._flags = flags & _HASHTABLE
+        self._flags = flags & (_HASHTABLE | _LISTPACKEX)
         start = 1
         if flags & PARTS_EXPIRE:
             self.first_expiry = _times.unpack_from(value)[1]
             start = _TIMES_END
+            self.expect_ttls()
         if collection:
-            self._open_rows(value[start : start + HEAD_BYTES], value[start + HEAD_BYTES :])
+            ordered = flags & _ORDERED != 0
+            self._open_rows(value[start : start + HEAD_BYTES], value[start + HEAD_BYTES :], ordered=ordered)
+            if not ordered and database.settings.listpacks:
+                self._flags = _HASHTABLE
         else:
             self._packed = value[start:]
 
@@ -107,15 +121,16 @@ class Hash:
     def value(self) -> bytes:
         """Return what the record must have. Every change of the hash changes this."""
         content = self._elements.head() if self.collection else self._packed
+        flags = self._flags | _ORDERED if self.collection and self._elements.ordered else self._flags
         if self.first_expiry == NEVER:
-            return bytes((self._flags,)) + content
+            return bytes((flags,)) + content
         if self.collection:
             content += self._expiries.head()
             end = self._expiries.last if self._expiries.count == self._elements.count else NEVER
         else:
             expiries = self._packed_expiries()
             end = max(expiries.values()) if len(expiries) == self._packed[0] else NEVER
-        return _times.pack(self._flags | PARTS_EXPIRE, self.first_expiry, end) + content
+        return _times.pack(flags | PARTS_EXPIRE, self.first_expiry, end) + content
 
     def __len__(self) -> int:
         if self.collection:
@@ -132,7 +147,7 @@ class Hash:
         """Return what OBJECT ENCODING answers."""
         if self._flags == _HASHTABLE:
             return b"hashtable"
-        return b"listpack" if self.first_expiry == NEVER else b"listpackex"
+        return b"listpack" if self.first_expiry == NEVER and self._flags != _LISTPACKEX else b"listpackex"
 
     @property
     def size(self) -> int:
@@ -174,29 +189,32 @@ class Hash:
             new = self._put_row(field, value, keep_ttl=keep_ttl)
         else:
             new = self._put_packed(field, value, keep_ttl=keep_ttl)
-        self._choose_encoding(max(len(field), len(value)))
+        self._choose_encoding(max(len(field), len(value)), self.places)
         return new
 
     def put_all(self, flat: list[bytes]) -> int:
         """Put alternating fields and values; return how many fields are new."""
         new = 0
+        if len(flat) > 2 and self._database.settings.listpacks:
+            self._choose_encoding(0, len(flat) // 2)  # Redis takes all fields for different ones.
         for at in range(0, len(flat), 2):
             if self.collection and self.first_expiry == NEVER and at + 2 < len(flat):
                 new += self._elements.put_many(dict(zip(flat[at::2], flat[at + 1 :: 2], strict=True)))
-                self._choose_encoding(max(map(len, flat[at:])))
+                self._choose_encoding(max(map(len, flat[at:])), self.places)
                 break
             new += self.put(flat[at], flat[at + 1])
         return new
 
     def fill(self, flat: list[bytes]) -> None:
         """Give a new hash alternating fields and values. Each field comes once."""
+        self._choose_encoding(max(map(len, flat)), len(flat) // 2)
         self._fill(dict(zip(flat[::2], flat[1::2], strict=True)), {})
-        self._choose_encoding(max(map(len, flat)))
 
     def fill_with_ttls(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
         """Give a new hash its fields, and the expire times of some of them."""
+        self.expect_ttls()
+        self._choose_encoding(max(map(len, [*fields, *fields.values()])), len(fields))
         self._fill(fields, expiries)
-        self._choose_encoding(max(map(len, [*fields, *fields.values()])))
 
     def remove(self, field: bytes) -> bool:
         """Remove a field; tell whether it was there."""
@@ -233,10 +251,14 @@ class Hash:
 
     def items(self) -> Iterable[tuple[bytes, bytes]]:
         """Return the fields with their values. The hash must not change meanwhile."""
-        if self.collection:
-            return self._shown(self._elements.items())
-        flat = self.flat()
-        return zip(flat[::2], flat[1::2], strict=True)
+        if not self.collection:
+            flat = self.flat()
+            return zip(flat[::2], flat[1::2], strict=True)
+        items = self._shown(self._elements.items())
+        if self._flags == _LISTPACKEX and self.first_expiry != NEVER:
+            expiries = self._expiries.by_field()
+            return sorted(items, key=lambda item: expiries.get(item[0], NEVER))
+        return items
 
     def flat(self) -> list[bytes]:
         """Return the first field, its value, the second field, its value, and so on."""
@@ -244,6 +266,8 @@ class Hash:
             return [part for item in self.items() for part in item]
         flat = packed_pairs.flat(self._packed)
         if self.first_expiry != NEVER:
+            if self._flags == _LISTPACKEX:
+                flat = _by_expire_time(flat)
             flat[1::2] = [value[_EXPIRY_BYTES:] for value in flat[1::2]]
         return flat
 
@@ -262,14 +286,20 @@ class Hash:
         flat = self.flat()
         return [(flat[2 * position], flat[2 * position + 1]) for position in positions]
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
-        """Return the next cursor, and about `count` fields from `cursor` on, as `Context.scan` does for keys.
+    def flat_between(self, start: int, stop: int) -> list[bytes]:
+        """Return a part of `flat`: that between two of the positions that `places` counts."""
+        if not self.collection or self._elements.ordered:
+            return self.flat()[2 * start : 2 * stop]
+        return [part for item in self.items_at(list(range(start, stop))) for part in item]
 
-        A packed hash is returned whole.
+    def scan(self, cursor: int, count: int, *, short: bool = False) -> tuple[int, list[tuple[bytes, bytes]]]:
+        """Return the next cursor, and about `count` fields from `cursor` on (`cursors.py`).
+
+        A packed hash is returned whole, and so is a listpack.
         """
-        if not self.collection:
+        if not self.collection or (self._elements.ordered and self.size <= AT_ONCE_BYTES_MAX):
             return 0, list(self.items())
-        cursor, found = self._elements.scan(cursor, count)
+        cursor, found = self._elements.scan(cursor, count, short=short)
         return cursor, list(self._shown(found))
 
     # Field expiry.
@@ -283,8 +313,24 @@ class Hash:
         at = packed_pairs.find(self._packed, field)
         return int.from_bytes(packed_pairs.value_at(self._packed, at)[:_EXPIRY_BYTES], "big")
 
+    def expect_ttls(self) -> None:
+        """Let a listpack become a `listpackex`, which it stays without TTLs."""
+        if not self._flags and self._database.settings.listpacks:
+            self._flags = _LISTPACKEX
+
     def set_expiry(self, field: bytes, expire_at: int) -> None:
         """Set the expire time of an existing field; NO_EXPIRE_TIME removes it."""
+        if expire_at:
+            self.expect_ttls()
+        moves = self._flags == _LISTPACKEX and (expire_at != 0 or self.expire_at(field) != 0)
+        self._set_expiry(field, expire_at)
+        if moves and self.collection:
+            self._elements.move(field, front=expire_at != 0)
+        elif moves:
+            at = packed_pairs.find(self._packed, field)
+            self._packed = packed_pairs.move(self._packed, at, front=expire_at != 0)
+
+    def _set_expiry(self, field: bytes, expire_at: int) -> None:
         if self.collection:
             self._set_row_expiry(placed(field), expire_at)
             return
@@ -326,11 +372,17 @@ class Hash:
             self._shrink()
         return before - self.places
 
-    def _choose_encoding(self, longest: int) -> None:
-        """Update the encoding that Redis would use. `longest` is the length of the longest new string."""
+    def _choose_encoding(self, longest: int, count: int) -> None:
+        """Take note of new fields: the length of the longest string, and how many fields there are now."""
         settings = self._database.settings
-        if longest > settings.hash_max_listpack_value or self.places > settings.hash_max_listpack_entries:
+        if self._flags != _HASHTABLE and (
+            longest > settings.hash_max_listpack_value
+            or count > settings.hash_max_listpack_entries
+            or (count > LISTPACK_MAX and settings.listpacks)
+        ):
             self._flags = _HASHTABLE
+            if self.collection:
+                self._elements.drop_order()
 
     # Packed.
 
@@ -345,9 +397,9 @@ class Hash:
                 self._packed = packed_pairs.replace(old, at, value)
         else:
             fields, expiries = dict(self.items()), self._packed_expiries()
+            if not keep_ttl and expiries.pop(field, NO_EXPIRE_TIME) and self._flags == _LISTPACKEX:
+                del fields[field]  # It moves to the end.
             fields[field] = value
-            if not keep_ttl:
-                expiries.pop(field, None)
             self._fill(fields, expiries)
         return at == ABSENT
 
@@ -377,21 +429,23 @@ class Hash:
             self._packed = packed_pairs.pack(pairs)
             return
         self.collection = self._database.create()
-        self._open_rows(b"", b"")
+        self._open_rows(b"", b"", ordered=self._flags != _HASHTABLE and self._database.settings.listpacks)
         self._elements.fill(list(fields.items()))
         for field, expire_at in expiries.items():
             self._expiries.set(placed(field), expire_at)
 
     # In rows.
 
-    def _open_rows(self, elements: bytes, expiries: bytes) -> None:
-        self._elements = MemberRows(self._database, self.collection, elements)
+    def _open_rows(self, elements: bytes, expiries: bytes, *, ordered: bool) -> None:
+        self._elements = MemberRows(self._database, self.collection, elements, ordered=ordered)
         self._expiries = FieldExpiry(self._database.orders(self.collection), expiries)
 
     def _put_row(self, field: bytes, value: bytes, *, keep_ttl: bool) -> bool:
         hidden = self._is_hidden(field)
         self.lost_fields |= hidden
         if self.first_expiry != NEVER and (hidden or not keep_ttl):
+            if self._elements.ordered and self._expiries.get(placed(field)):
+                self._elements.move(field, front=False)
             self._set_row_expiry(placed(field), NO_EXPIRE_TIME)
         return self._elements.put(field, value) is None or hidden
 
@@ -417,6 +471,13 @@ class Hash:
         if self.first_expiry > self._now_ms:
             return items
         return [item for item in items if not self._is_hidden(item[0])]
+
+
+def _by_expire_time(flat: list[bytes]) -> list[bytes]:
+    """Sort alternating fields and values that begin with an expire time. Those without a TTL come last."""
+    times = [int.from_bytes(value[:_EXPIRY_BYTES], "big") or NEVER for value in flat[1::2]]
+    order = sorted(range(len(times)), key=times.__getitem__)
+    return [part for at in order for part in (flat[2 * at], flat[2 * at + 1])]
 
 
 def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision: int, most: int) -> int:

@@ -7,11 +7,16 @@ because Python objects for all elements cost far more than one push or pop.
 import struct
 from typing import Final
 
+from respraft.keyspace import intset
+
 LENGTH_BYTES: Final = 4
 """What an element takes besides its own bytes."""
 
 _SHORT_MAX: Final = 0xFFFF
 """Lengths up to this are in the last two bytes of four."""
+
+_INTEGER_LENGTH_MAX: Final = 20
+_NINE: Final = ord("9")
 
 _length: Final = struct.Struct(">I").pack
 
@@ -70,6 +75,28 @@ def find(chunk: bytes, element: bytes) -> list[int]:
             found.append(index)
         candidate = chunk.find(sought, candidate + 1)
     return found
+
+
+def listpack_bytes(elements: list[bytes]) -> int:
+    """Return the bytes that elements take in a listpack of Redis, without its head and end."""
+    total = 0
+    for element in elements:
+        length = len(element)
+        if 0 < length <= _INTEGER_LENGTH_MAX and element[0] <= _NINE and intset.encode(element):
+            total += _integer_bytes(int(element))
+        elif length < 64:
+            total += length + 2
+        else:
+            length += 2 if length < 4096 else 5
+            total += length + (1 if length < 128 else 2 if length < 16383 else 3)
+    return total
+
+
+def _integer_bytes(number: int) -> int:
+    if 0 <= number < 128:
+        return 2
+    bits = (~number if number < 0 else number).bit_length()
+    return 3 if bits < 13 else 4 if bits < 16 else 5 if bits < 24 else 6 if bits < 32 else 10
 
 
 def _length_before(chunk: bytes, at: int) -> int:

@@ -7,11 +7,16 @@ many elements each of them has, so that an index is found without reading the el
     rows      number of the chunk (8) -> elements
     orders    order of the chunks
 
-    record    number of elements (1) | elements
+    record    [255 |] number of elements (1) | elements
     record    number of elements (8) | their bytes (8) | number of the next chunk (8)
+              [| form (1) | weight (8)]
 
 So a push or a pop changes one chunk at an end, whatever has passed through the list before. LTRIM drops
 whole chunks unread. After that, the bytes in the record may be an estimate.
+
+The parts in brackets say which encoding Redis would use. A packed list is a listpack unless it begins with
+255, and one in chunks is a quicklist unless its form is 0. The *weight* is what the elements would take in a
+listpack. It decides when the encoding changes. A long list has none, so that it costs nothing there.
 """
 
 import struct
@@ -22,10 +27,11 @@ from typing import ClassVar, Final, TypeAlias
 
 from respraft.keyspace import list_chunks
 from respraft.keyspace.database import Database
-from respraft.keyspace.list_chunks import LENGTH_BYTES
+from respraft.keyspace.list_chunks import LENGTH_BYTES, listpack_bytes
 from respraft.keyspace.rank_index import PAGE_PARTS_MAX, Place, RankIndex
 from respraft.keyspace.record import LIST
 from respraft.keyspace.rows import RANGE_ROWS_MIN
+from respraft.rdb.listpack import OVERHEAD_BYTES
 
 CHUNK_ELEMENTS_MAX: Final = 128
 """The most elements of a chunk, and of a list in its record."""
@@ -53,7 +59,10 @@ PAGE_WORK: Final = 30
 """Dropping the chunks of a page of the index as a range costs as much as changing this many elements."""
 
 _EMPTY: Final = b"\0"
+_QUICKLIST: Final = b"\xff"
+_UNWEIGHED: Final = -1
 _head: Final = struct.Struct(">QQQ")
+_form: Final = struct.Struct(">?q")
 _number: Final = struct.Struct(">Q").pack
 
 Spend: TypeAlias = Callable[[int], None]
@@ -67,7 +76,19 @@ def spend_nothing(_work: int) -> None:
 class List:
     TYPE: ClassVar[int] = LIST
 
-    __slots__ = ("_bytes", "_counts", "_database", "_next", "_rows", "_size", "collection", "record", "value")
+    __slots__ = (
+        "_bytes",
+        "_content",
+        "_counts",
+        "_database",
+        "_next",
+        "_quicklist",
+        "_rows",
+        "_size",
+        "_weight",
+        "collection",
+        "record",
+    )
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
         """Open a list.
@@ -81,12 +102,32 @@ class List:
         self.collection = collection
         """The number of its rows; 0 while the record has everything."""
         self.record: bytes | None = None
-        self.value = value or _EMPTY
-        """What the record must have. Every change of the list changes this."""
-        self._size = self.value[0]
+        self._weight = _UNWEIGHED
         if collection:
-            self._size, self._bytes, self._next = _head.unpack(value)
+            self._content = value[: _head.size]
+            self._size, self._bytes, self._next = _head.unpack_from(value)
+            self._quicklist = database.settings.listpacks
+            if len(value) > len(self._content):
+                self._quicklist, self._weight = _form.unpack_from(value, _head.size)
             self._open_rows()
+        else:
+            self._quicklist = value.startswith(_QUICKLIST)
+            self._content = value[1:] if self._quicklist else value or _EMPTY
+            self._size = self._content[0]
+
+    @property
+    def value(self) -> bytes:
+        """Return what the record must have. Every change of the list changes this."""
+        if not self.collection:
+            return _QUICKLIST + self._content if self._quicklist else self._content
+        if (self._quicklist and self._weight == _UNWEIGHED) or not self._database.settings.listpacks:
+            return self._content
+        return self._content + _form.pack(self._quicklist, self._weight)
+
+    @property
+    def encoding(self) -> bytes:
+        """Return what OBJECT ENCODING answers."""
+        return b"quicklist" if self._quicklist or not self._database.settings.listpacks else b"listpack"
 
     def __len__(self) -> int:
         return self._size
@@ -99,7 +140,7 @@ class List:
     @property
     def size(self) -> int:
         """Return the approximate bytes of all elements."""
-        return self._bytes if self.collection else len(self.value)
+        return self._bytes if self.collection else len(self._content)
 
     @property
     def extent(self) -> tuple[int, int]:
@@ -110,19 +151,20 @@ class List:
 
     def push(self, elements: list[bytes], *, front: bool = False) -> None:
         """Push elements one by one to the tail, or to the head."""
+        self._before_growth(elements)
         if self.collection:
             self._push_rows(elements, front=front)
             return
         added = list_chunks.pack(elements[::-1] if front else elements)
-        value = self.value
+        value = self._content
         size = self._size + len(elements)
         if size <= CHUNK_ELEMENTS_MAX and len(value) + len(added) <= CHUNK_BYTES_MAX:
             self._size = size
-            self.value = bytes((size,)) + (added + value[1:] if front else value[1:] + added)
+            self._content = bytes((size,)) + (added + value[1:] if front else value[1:] + added)
         elif front:
-            self.fill(elements[::-1] + list_chunks.unpack(value, 1))
+            self._fill(elements[::-1] + list_chunks.unpack(value, 1))
         else:
-            self.fill(list_chunks.unpack(value, 1) + elements)
+            self._fill(list_chunks.unpack(value, 1) + elements)
 
     def pop(self, count: int, *, front: bool = False) -> list[bytes]:
         """Remove up to `count` elements from the end, the last one first, or from the front. Return them."""
@@ -139,16 +181,19 @@ class List:
     def get(self, index: int) -> bytes:
         """Return the element at an index, which must be there. No index here is negative."""
         if not self.collection:
-            return list_chunks.unpack(self.value, 1)[index]
+            return list_chunks.unpack(self._content, 1)[index]
         page, part, rest = self._counts.find_at(index)
         return list_chunks.unpack(self._chunk(self._counts.name((page, part))))[rest]
 
     def set(self, index: int, element: bytes) -> None:
         """Replace the element at an index, which must be there."""
+        self._before_growth([element])
         self._splice(index, 1, [element])
+        self._after_removal()
 
     def insert(self, index: int, element: bytes) -> None:
         """Insert an element, so that it has this index. The list must not be empty."""
+        self._before_growth([element])
         self._splice(index, 0, [element])
 
     # Many elements.
@@ -159,7 +204,7 @@ class List:
         if start >= stop:
             return ()
         if not self.collection:
-            return list_chunks.unpack(self.value, 1)[start:stop]
+            return list_chunks.unpack(self._content, 1)[start:stop]
         return self._elements_of_chunks(start, stop)
 
     def _elements_of_chunks(self, start: int, stop: int) -> Iterator[bytes]:
@@ -195,10 +240,11 @@ class List:
         """Remove the first (`reverse`: last) `count` occurrences of `element`; return how many."""
         if not self.collection:
             found = list(islice(self.find(element, reverse=reverse), count))
-            elements = list_chunks.unpack(self.value, 1)
+            elements = list_chunks.unpack(self._content, 1)
             for index in sorted(found, reverse=True):
                 del elements[index]
-            self.fill(elements)
+            self._fill(elements)
+            self._after_removal()
             return len(found)
         affected: list[tuple[Place, bytes, list[int]]] = []
         left = count
@@ -216,6 +262,7 @@ class List:
                 del elements[index]
             self._size -= len(found)
             self._bytes -= len(element) * len(found)
+            self._reweigh([element], -len(found))
             self._replace_chunk(place, name, elements, -len(found))
         self._describe()
         self._shrink()
@@ -253,15 +300,74 @@ class List:
     def clear(self) -> None:
         """Remove all elements, however many they are. The rows go with the key."""
         self.collection = self._size = 0
-        self.value = _EMPTY
+        self._content = _EMPTY
+        self._quicklist = False
+        self._weight = _UNWEIGHED
 
     def fill(self, elements: list[bytes]) -> None:
         """Give a list new elements in place of the old ones."""
+        self._fill(elements)
+        self._quicklist = self._database.settings.listpacks and not self._is_within(1, 0, 0)
+
+    # The encoding.
+
+    def _before_growth(self, elements: list[bytes]) -> None:
+        """Let a listpack become a quicklist if these elements do not fit."""
+        if not self._quicklist and self._database.settings.listpacks:
+            self._quicklist = not self._is_within(1, len(elements), sum(map(len, elements)))
+
+    def _after_removal(self) -> None:
+        """Let a quicklist become a listpack if it has shrunk to half a node."""
+        if self._quicklist:
+            self._quicklist = not self._is_within(2, 0, 0)
+
+    def _is_within(self, divisor: int, added: int, added_bytes: int) -> bool:
+        """Tell whether the list, with more elements and bytes, fits a node that is divided by a number."""
+        settings = self._database.settings
+        count_max = settings.list_max_listpack_size
+        if count_max >= 0 and self._size + added > max(count_max, 1) // divisor:
+            return False
+        room = (
+            settings.list_node_bytes_max // (divisor if count_max < 0 else 1) - OVERHEAD_BYTES - added_bytes
+        )
+        if not self.collection:  # An element takes less in a listpack than here.
+            content = self._content
+            return len(content) <= room or listpack_bytes(list_chunks.unpack(content, 1)) <= room
+        # An element takes two bytes at least, and an integer half its digits.
+        if self._weight == _UNWEIGHED and 2 * self._size <= room and self._bytes <= 2 * room:
+            self._find_weight(2 * room)
+        return 0 <= self._weight <= room
+
+    def _find_weight(self, bytes_max: int) -> None:
+        """Weigh a list in chunks, unless it has more bytes than this. `_bytes` may be an estimate."""
+        weight = size = 0
+        for _, name, count in self._counts.walk((0, 0)):
+            chunk = self._chunk(name)
+            self._database.budget.touch(len(chunk))
+            size += len(chunk) - LENGTH_BYTES * count
+            if size > bytes_max:
+                self._bytes = size
+                self._describe()
+                return
+            weight += listpack_bytes(list_chunks.unpack(chunk))
+        self._weight = weight
+
+    def _reweigh(self, elements: list[bytes], times: int) -> None:
+        """Take note that elements were added so many times. Negative: they were removed."""
+        if self._weight != _UNWEIGHED:
+            is_long = 2 * self._size > self._database.settings.list_node_bytes_max
+            self._weight = _UNWEIGHED if is_long else self._weight + times * listpack_bytes(elements)
+
+    # Chunks.
+
+    def _fill(self, elements: list[bytes]) -> None:
+        """Do what `fill` does. The encoding stays."""
+        self._weight = _UNWEIGHED
         self._size = len(elements)
         self._bytes = sum(map(len, elements))
         if _fits(elements):
             self.collection = 0
-            self.value = bytes((self._size,)) + list_chunks.pack(elements)
+            self._content = bytes((self._size,)) + list_chunks.pack(elements)
             return
         self.collection = self._database.create()
         self._next = 0
@@ -269,8 +375,6 @@ class List:
         groups = list(_groups(elements))
         self._counts.create([self._new_chunk(group) for group in groups], list(map(len, groups)))
         self._describe()
-
-    # Chunks.
 
     def _open_rows(self) -> None:
         self._rows = self._database.rows(self.collection)
@@ -306,12 +410,12 @@ class List:
             counts.insert(place, self._new_chunk(group[::-1] if front else group), len(group))
         self._size += len(elements)
         self._bytes += sum(map(len, elements))
+        self._reweigh(elements, 1)
         self._describe()
 
     def _keep_copy(self, start: int, stop: int) -> None:
-        kept = list(self.elements(start, stop))
-        self.clear()
-        self.fill(kept)
+        self._fill(list(self.elements(start, stop)))
+        self._after_removal()
 
     def _cut_end(self, count: int, spend: Spend, *, front: bool) -> None:
         """Remove elements at one end of the chunks. The list has more than that."""
@@ -332,6 +436,10 @@ class List:
         """Remove the chunks that have exactly the `count` elements from index `start` on."""
         counts = self._counts
         dropped_bytes = self._weigh(start, start + count, spend)
+        if dropped_bytes < 0:
+            self._weight = _UNWEIGHED
+        elif self._weight != _UNWEIGHED:
+            self._weight -= listpack_bytes(list(self.elements(start, start + count)))
         first, last = counts.find_at(start)[:2], counts.find_at(start + count - 1)[:2]
         spend(PAGE_WORK * (last[0] - first[0] + 1))
         self._delete_chunks(sorted(counts.cut(first, last)), spend)
@@ -387,7 +495,7 @@ class List:
         """Pop up to `count` elements from the first or last chunk."""
         counts = self._counts if self.collection else None
         if counts is None:
-            size, chunk = self._size, self.value[1:]
+            size, chunk = self._size, self._content[1:]
         else:
             place = (0, 0) if front else counts.last()
             name = counts.name(place)
@@ -398,9 +506,10 @@ class List:
         rest = chunk[cut:] if front else chunk[:cut]
         self._size -= count
         if counts is None:
-            self.value = bytes((self._size,)) + rest
+            self._content = bytes((self._size,)) + rest
             return popped
         self._bytes -= sum(map(len, popped))
+        self._reweigh(popped, -1)
         if rest:
             self._rows.put(name, rest)
             counts.change(place, -count)
@@ -413,9 +522,9 @@ class List:
     def _splice(self, index: int, removed: int, added: list[bytes]) -> None:
         """Replace the elements from an index on."""
         if not self.collection:
-            elements = list_chunks.unpack(self.value, 1)
+            elements = list_chunks.unpack(self._content, 1)
             elements[index : index + removed] = added
-            self.fill(elements)
+            self._fill(elements)
         elif index == self._size:
             self._push_rows(added, front=False)
         else:
@@ -426,6 +535,8 @@ class List:
             elements[start : start + removed] = added
             self._size += len(added) - removed
             self._bytes += sum(map(len, added)) - sum(map(len, old))
+            self._reweigh(added, 1)
+            self._reweigh(old, -1)
             self._replace_chunk((page, part), name, elements, len(added) - removed)
             self._describe()
 
@@ -483,7 +594,7 @@ class List:
         budget, seen, sought = self._database.budget, 0, list_chunks.pack([element])
         for place, name, count in chunk_list:
             spend(2)
-            chunk = self._chunk(name) if self.collection else self.value[1:]
+            chunk = self._chunk(name) if self.collection else self._content[1:]
             budget.touch(len(chunk))
             if chunk.find(sought) >= 0:
                 spend(count // ELEMENTS_PER_WORK)
@@ -495,20 +606,21 @@ class List:
                 return
 
     def _shrink(self) -> None:
-        """Move a list that has become small back into its record."""
+        """Move a list that has become small back into its record, and update its encoding."""
         if not self._size:
             self.clear()
         elif self.collection and self._size <= PACKED_AGAIN_MAX and self._bytes <= CHUNK_BYTES_MAX // 4:
             size = self._weigh(0, self._size, spend_nothing)  # `_bytes` may be an estimate.
             if 0 <= size <= CHUNK_BYTES_MAX // 4:
-                self.fill(list(self.elements()))
+                self._fill(list(self.elements()))
             else:
                 self._bytes = size if size >= 0 else WEIGHED_BYTES_MAX
                 self._describe()
+        self._after_removal()
 
     def _describe(self) -> None:
         self._bytes = max(self._bytes, 0)  # It may be an estimate.
-        self.value = _head.pack(self._size, self._bytes, self._next)
+        self._content = _head.pack(self._size, self._bytes, self._next)
 
 
 def _fits(elements: list[bytes]) -> bool:

@@ -2,6 +2,7 @@
 
     rows      place | name -> value (of a field), or nothing (for a member of a set)
     orders    "r" ...             the rank index of these rows (`ranks.py`)
+    orders    "i"                 the order of a listpack (`insertion_order.py`)
 
 The place of a name is its CRC-32 (`record.py`), as for keys. So a scan has a numeric cursor that means the
 same on every node, and two sets have the same order.
@@ -11,6 +12,8 @@ import struct
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from respraft.keyspace import insertion_order
+from respraft.keyspace.cursors import short_page
 from respraft.keyspace.database import Database
 from respraft.keyspace.ranks import Ranks
 from respraft.keyspace.record import PLACE_BYTES, PLACES, all_placed, place_of, place_start, placed
@@ -28,6 +31,9 @@ _SCANNED_KEYS_MIN: Final = 10_000
 MANY: Final = 16
 """From this many new rows on, the rank index is updated in one batch."""
 
+LISTPACK_MAX: Final = 8192
+"""A larger hash, set or sorted set is no listpack, whatever the settings allow: a listpack is read whole."""
+
 AT_ONCE_BYTES_MAX: Final = 64 << 20
 """The values of a larger collection are read one by one, so that each is charged before the next one."""
 
@@ -39,18 +45,23 @@ _head: Final = struct.Struct(">QQ")
 class MemberRows:
     """The names that come in and go out have no place in front."""
 
-    __slots__ = ("_ranks", "_rows", "count", "size")
+    __slots__ = ("_orders", "_ranks", "_rows", "count", "ordered", "size")
 
-    def __init__(self, database: Database, collection: int, head: bytes = b"") -> None:
+    def __init__(
+        self, database: Database, collection: int, head: bytes = b"", *, ordered: bool = False
+    ) -> None:
         """Open the elements of a collection.
 
         Args:
             database: Has the rows.
             collection: Number of the rows.
             head: What `head` returned; b"" for a new collection.
+            ordered: Whether the elements keep the order in which they were added.
         """
         self._rows: Rows = database.rows(collection)
-        self._ranks = Ranks(self._rows, database.orders(collection), _RANKS)
+        self._orders = database.orders(collection)
+        self._ranks = Ranks(self._rows, self._orders, _RANKS)
+        self.ordered = ordered
         self.count = 0
         self.size = 0
         """Bytes of all names and values."""
@@ -68,6 +79,18 @@ class MemberRows:
         self.size += sum(map(len, keys)) - PLACE_BYTES * len(keys) + sum(map(len, values))
         self.count = len(keys)
         self._ranks.create(sorted(keys))
+        if self.ordered:
+            insertion_order.create(self._orders, [name for name, _ in pairs])
+
+    def move(self, name: bytes, *, front: bool) -> None:
+        """Move an element that is there to the front of the order, or to its end."""
+        insertion_order.move(self._orders, name, front=front)
+
+    def drop_order(self) -> None:
+        """Let the elements be in the order of their places from now on."""
+        if self.ordered:
+            self.ordered = False
+            insertion_order.drop(self._orders)
 
     def get(self, name: bytes) -> bytes | None:
         """Return a value; None if there is no such element."""
@@ -99,6 +122,8 @@ class MemberRows:
             self._ranks.add(key)
             self.count += 1
             self.size += len(name) + len(value)
+            if self.ordered:
+                insertion_order.append(self._orders, [name])
         elif old != value:
             self._rows.put(key, value)
             self.size += len(value) - len(old)
@@ -122,6 +147,8 @@ class MemberRows:
         self._rows.put_new(new, new_values)
         self._ranks.add_many(sorted(new))
         self.count += len(new)
+        if self.ordered and new:
+            insertion_order.append(self._orders, [key[PLACE_BYTES:] for key in new])
         return len(new)
 
     def remove(self, name: bytes) -> bytes | None:
@@ -133,6 +160,8 @@ class MemberRows:
             self._ranks.discard(key)
             self.count -= 1
             self.size -= len(name) + len(old)
+            if self.ordered:
+                insertion_order.remove(self._orders, [name])
         return old
 
     def remove_many(self, names: list[bytes]) -> int:
@@ -147,26 +176,40 @@ class MemberRows:
         if keys and self.count:
             self._rows.delete_all(keys)
             self._ranks.discard_many(keys)
+            if self.ordered:
+                insertion_order.remove(self._orders, [key[PLACE_BYTES:] for key in keys])
         return len(keys)
 
-    def items(self, place: int = 0) -> Iterator[tuple[bytes, bytes]]:
-        """Yield name and value of each element, from a place on. Nothing may change meanwhile."""
-        for key, value in self._rows.items(place_start(place)):
-            yield key[PLACE_BYTES:], value
+    def items(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield name and value of each element, in order. Nothing may change meanwhile."""
+        if not self.ordered:
+            return self._items()
+        values = dict(self._items())
+        names = sorted(values, key=insertion_order.position_of(self._orders))
+        return iter([(name, values[name]) for name in names])
 
     def names(self) -> Iterator[bytes]:
-        """Yield all names, without reading values. Nothing may change meanwhile."""
+        """Yield all names in order, without reading values. Nothing may change meanwhile."""
+        if not self.ordered:
+            return self._names()
+        return iter(sorted(self._names(), key=insertion_order.position_of(self._orders)))
+
+    def _items(self) -> Iterator[tuple[bytes, bytes]]:
+        for key, value in self._rows.items(place_start(0)):
+            yield key[PLACE_BYTES:], value
+
+    def _names(self) -> Iterator[bytes]:
         # No generator expression: mypyc would read all rows at once, and charge them.
         for key in self._rows.keys():  # noqa: SIM118 - not a dictionary
             yield key[PLACE_BYTES:]
 
     def items_at(self, positions: list[int]) -> list[tuple[bytes, bytes]]:
-        """Return name and value of the elements at ascending positions, which may repeat."""
+        """Return name and value of the elements at ascending positions of their places, which may repeat."""
         return [(key[PLACE_BYTES:], value) for key, value in self._ranks.items_at(positions)]
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
+    def scan(self, cursor: int, count: int, *, short: bool) -> tuple[int, list[tuple[bytes, bytes]]]:
         """Return the next cursor, and about `count` elements from `cursor` on."""
-        return scan_rows(self._rows, cursor, count)
+        return scan_rows(self._rows, cursor, count, short=short)
 
     def _values(self, keys: list[bytes]) -> Iterable[bytes | None]:
         if self.size > AT_ONCE_BYTES_MAX:
@@ -185,17 +228,21 @@ def values_of(rows: Rows, keys: list[bytes], count: int) -> list[bytes | None]:
     return [found[key] for key in keys]
 
 
-def scan_rows(rows: Rows, cursor: int, count: int) -> tuple[int, list[tuple[bytes, bytes]]]:
-    """Return the next cursor, and about `count` names with their values from `cursor` on.
+def scan_rows(rows: Rows, cursor: int, count: int, *, short: bool) -> tuple[int, list[tuple[bytes, bytes]]]:
+    """Return the next cursor, and about `count` names with their values from `cursor` on (`cursors.py`)."""
+    if not short:
+        return _page(rows, cursor, count, 1)
+    return short_page(rows, cursor, count, lambda place, wanted, bucket: _page(rows, place, wanted, bucket))
 
-    The cursor is a place, so the rows of one place are never split between two calls.
-    """
+
+def _page(rows: Rows, start: int, count: int, bucket: int) -> tuple[int, list[tuple[bytes, bytes]]]:
+    """Return about `count` rows from a place on, and where the next bucket of so many places begins."""
     found: list[tuple[bytes, bytes]] = []
-    if not 0 <= cursor < PLACES:
+    if not 0 <= start < PLACES:
         return 0, found
     last = -1
-    for key, value in rows.items(place_start(cursor)):
-        place = place_of(key)
+    for key, value in rows.items(place_start(start)):
+        place = place_of(key) & -bucket
         if len(found) >= count and place != last:
             return place, found
         last = place

@@ -81,6 +81,15 @@ def remove(packed: bytes, at: int) -> bytes:
     return b"".join((bytes((packed[0] - 1,)), packed[1:at], packed[end:]))
 
 
+def move(packed: bytes, at: int, *, front: bool) -> bytes:
+    """Move the pair at an offset to the front, or to the end."""
+    end = at + 2 + (packed[at] << 8 | packed[at + 1])
+    end += 2 + (packed[end] << 8 | packed[end + 1])
+    if front:
+        return b"".join((packed[:1], packed[at:end], packed[1:at], packed[end:]))
+    return b"".join((packed[:at], packed[end:], packed[at:end]))
+
+
 def pack(pairs: list[tuple[bytes, bytes]]) -> bytes:
     """Pack pairs. Each name comes once."""
     parts = [bytes((len(pairs),))]

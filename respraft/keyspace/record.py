@@ -20,7 +20,7 @@ stored in rows with a number of their own, and the record has a *reference* to t
 again. So EXPIRE, RENAME and DEL cost the same for each size.
 
 The *place* of a key is its CRC-32. Records are in the order of their places. SCAN needs an order in which a
-64-bit cursor names a position on every node, and RANDOMKEY one in which a random position is a fair choice.
+numeric cursor names a position on every node, and RANDOMKEY one in which a random position is a fair choice.
 Redis's keyspace has no other order either.
 """
 

@@ -6,19 +6,22 @@ A small set is packed into the record of its key: as `intset.py` if all members 
     record    flags (1) | packed members
     record    flags (1) | head of the elements
 
-The flags say in which form Redis would keep the set (`settings.py`).
+The flags say in which form Redis would keep the set (`settings.py`). An intset is in ascending order, and a
+listpack in the order in which its members were added, also in rows.
 """
 
 from collections.abc import Iterable
+from itertools import takewhile
 from typing import ClassVar, Final
 
 from respraft.keyspace import intset, packed_pairs
 from respraft.keyspace.database import Database
 from respraft.keyspace.intset import INTEGER_BYTES
-from respraft.keyspace.member_rows import MemberRows
+from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, LISTPACK_MAX, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, PAIR_BYTES
 from respraft.keyspace.ranks import are_many
 from respraft.keyspace.record import SET
+from respraft.keyspace.settings import Settings
 
 PACKED_MEMBERS_MAX: Final = 128
 """A set with more members has rows, unless they are integers."""
@@ -34,7 +37,10 @@ PACKED_INTEGERS_MAX: Final = 512
 
 _INTSET: Final = 0
 _HASHTABLE: Final = 1
-"""Redis would not keep the set as an intset. The flag is never cleared."""
+_LISTPACK: Final = 2
+"""The flags. A set that grows goes from intset to listpack to hash table, and does not go back."""
+
+_ENCODINGS: Final = (b"intset", b"hashtable", b"listpack")
 
 
 class Set:
@@ -57,7 +63,7 @@ class Set:
         self._flags = value[0] if value else _INTSET
         self._packed = value[1:]
         if collection:
-            self._elements = MemberRows(database, collection, value[1:])
+            self._elements = MemberRows(database, collection, value[1:], ordered=self._flags == _LISTPACK)
 
     @property
     def value(self) -> bytes:
@@ -77,7 +83,7 @@ class Set:
     @property
     def encoding(self) -> bytes:
         """Return what OBJECT ENCODING answers."""
-        return b"intset" if self._flags == _INTSET else b"hashtable"
+        return _ENCODINGS[self._flags]
 
     @property
     def size(self) -> int:
@@ -99,16 +105,20 @@ class Set:
     def add(self, member: bytes) -> bool:
         """Add a member; return whether it is new."""
         if self.collection:
-            if self._elements.put(member, b"") is not None:
+            if self._may_become_listpack() and not intset.encode(member):
+                self.fill([*self.members(), member], b"listpack")
+            elif self._elements.put(member, b"") is None:
+                self._check_rows([member])
+            else:
                 return False
-            if self._flags == _INTSET and not self._may_be_intset([member], self._elements.count):
-                self._flags = _HASHTABLE
             return True
         old = self._packed
         if self._flags == _INTSET:
             return self._add_to_intset(member)
         if packed_pairs.find(old, member) != ABSENT:
             return False
+        if self._flags == _LISTPACK and not _fits_listpack(self._database.settings, old[0] + 1, len(member)):
+            self._flags = _HASHTABLE
         if old[0] < PACKED_MEMBERS_MAX and len(old) + PAIR_BYTES + len(member) <= PACKED_BYTES_MAX:
             self._packed = packed_pairs.append(old, member, b"")
         else:
@@ -118,14 +128,17 @@ class Set:
     def add_all(self, members: list[bytes]) -> int:
         """Add members; return how many of them are new."""
         added = 0
+        too_many = (len(members) > 1 or not self._packed) and self._expect(members)
         for at, member in enumerate(members):
-            if self.collection:
+            if self.collection and not self._may_become_listpack():
                 rest = members[at:]
                 added += self._elements.put_many(dict.fromkeys(rest, b""))
-                if self._flags == _INTSET and not self._may_be_intset(rest, self._elements.count):
-                    self._flags = _HASHTABLE
+                if added:
+                    self._check_rows(rest)
                 break
             added += self.add(member)
+        if added and too_many:
+            self._become_hashtable()
         return added
 
     def remove(self, member: bytes) -> bool:
@@ -166,7 +179,8 @@ class Set:
     def members(self) -> Iterable[bytes]:
         """Return all members. The set must not change meanwhile."""
         if self.collection:
-            return self._elements.names()
+            names = self._elements.names()
+            return sorted(names, key=int) if self._flags == _INTSET and self._is_read_whole() else names
         return intset.decode(self._packed) if self._flags == _INTSET else packed_pairs.names(self._packed)
 
     def members_at(self, positions: list[int]) -> list[bytes]:
@@ -176,20 +190,79 @@ class Set:
         members = list(self.members())
         return [members[position] for position in positions]
 
-    def fill(self, members: list[bytes]) -> None:
-        """Give a set new members in place of the old ones. Each one comes once."""
-        self._flags = _INTSET if self._may_be_intset(members, len(members)) else _HASHTABLE
+    def members_between(self, start: int, stop: int) -> list[bytes]:
+        """Return a part of `members`."""
+        if self._is_read_whole():
+            return list(self.members())[start:stop]
+        return self.members_at(list(range(start, stop)))
+
+    def fill(self, members: list[bytes], encoding: bytes = b"intset") -> None:
+        """Give a set new members in place of the old ones. Each one comes once.
+
+        The set gets this encoding, or the next one that can hold the members.
+        """
+        if encoding == b"intset" and self._may_be_intset(members, len(members)):
+            self._flags = _INTSET
+        elif encoding != b"hashtable" and _all_fit_listpack(self._database.settings, members):
+            self._flags = _LISTPACK
+        else:
+            self._flags = _HASHTABLE
         self._fill(members)
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor, and about `count` members from `cursor` on.
+    def scan(self, cursor: int, count: int, *, short: bool = False) -> tuple[int, list[bytes]]:
+        """Return the next cursor, and about `count` members from `cursor` on (`cursors.py`).
 
-        A packed set is returned whole.
+        A packed set is returned whole, and so are an intset and a listpack.
         """
-        if not self.collection:
+        if not self.collection or (self._is_read_whole() and self.size <= AT_ONCE_BYTES_MAX):
             return 0, list(self.members())
-        cursor, found = self._elements.scan(cursor, count)
+        cursor, found = self._elements.scan(cursor, count, short=short)
         return cursor, [member for member, _ in found]
+
+    def _is_read_whole(self) -> bool:
+        """Tell whether the members have another order than that of their places."""
+        if self._flags == _INTSET and self.collection:
+            return self._database.settings.listpacks and self._elements.count <= LISTPACK_MAX
+        return self._flags == _LISTPACK or not self.collection
+
+    def _expect(self, members: list[bytes]) -> bool:
+        """Choose the encoding of a new set. Tell whether so many members are too many for the encoding.
+
+        Redis takes all members of a command for different ones.
+        """
+        settings = self._database.settings
+        if self._flags == _HASHTABLE or not settings.listpacks:
+            return False
+        if self._flags == _LISTPACK:
+            return not _fits_listpack(settings, len(members), 0)
+        if not self.empty:
+            return len(members) > settings.set_max_intset_entries
+        if not self._may_be_intset(members[:1], len(members)):
+            self._flags = _LISTPACK if _fits_listpack(settings, len(members), 0) else _HASHTABLE
+            self._packed = packed_pairs.EMPTY
+        return False
+
+    def _may_become_listpack(self) -> bool:
+        """Tell whether this is an intset that is short enough for a listpack, with one more member."""
+        return self._flags == _INTSET and _fits_listpack(self._database.settings, len(self) + 1, 0)
+
+    def _check_rows(self, members: list[bytes]) -> None:
+        """Update the encoding of a set with rows, which has got these members."""
+        count = self._elements.count
+        if self._flags == _INTSET:
+            if not self._may_be_intset(members, count):
+                self._flags = _HASHTABLE
+        elif self._flags == _LISTPACK and not _fits_listpack(
+            self._database.settings, count, max(map(len, members))
+        ):
+            self._become_hashtable()
+
+    def _become_hashtable(self) -> None:
+        before, self._flags = self._flags, _HASHTABLE
+        if self.collection:
+            self._elements.drop_order()
+        elif before == _INTSET:
+            self._fill(intset.decode(self._packed))
 
     def _shrink(self) -> None:
         """Move a set that has become small back into its record."""
@@ -215,7 +288,10 @@ class Set:
         if integer and intset.find(old, integer) != ABSENT:
             return False
         count = len(old) // INTEGER_BYTES + 1
-        if not integer or count > self._database.settings.set_max_intset_entries:
+        if not integer:
+            self.fill([*intset.decode(old), member], b"listpack")
+            return True
+        if count > self._database.settings.set_max_intset_entries:
             self._flags = _HASHTABLE
         elif count <= PACKED_INTEGERS_MAX:
             self._packed = intset.insert(old, integer)
@@ -236,5 +312,31 @@ class Set:
                 self._packed = packed_pairs.pack([(member, b"") for member in members])
                 return
         self.collection = self._database.create()
-        self._elements = MemberRows(self._database, self.collection)
+        self._elements = MemberRows(self._database, self.collection, ordered=self._flags == _LISTPACK)
         self._elements.fill([(member, b"") for member in members])
+
+
+def collected(settings: Settings, members: list[bytes]) -> tuple[list[bytes], bytes]:
+    """Return order and encoding of a set that begins as an empty intset, and gets members one by one."""
+    integers = list(takewhile(intset.encode, members[: LISTPACK_MAX + 1]))
+    if len(integers) > settings.set_max_intset_entries:
+        return members, b"hashtable"
+    if len(integers) > LISTPACK_MAX:
+        return members, b"intset"
+    ordered = sorted(integers, key=int) + members[len(integers) :]
+    if len(integers) == len(members):
+        return ordered, b"intset"
+    return ordered, b"listpack" if _all_fit_listpack(settings, members) else b"hashtable"
+
+
+def _fits_listpack(settings: Settings, count: int, longest: int) -> bool:
+    """Tell whether a listpack may have so many members, and one of this length."""
+    few = count <= settings.set_max_listpack_entries and count <= LISTPACK_MAX
+    return settings.listpacks and few and longest <= settings.set_max_listpack_value
+
+
+def _all_fit_listpack(settings: Settings, members: list[bytes]) -> bool:
+    count = len(members)
+    return _fits_listpack(settings, count, 0) and _fits_listpack(
+        settings, count, max(map(len, members), default=0)
+    )

@@ -11,6 +11,7 @@ import re
 from typing import Final
 
 from respraft.keyspace.rows import Journal, Tally
+from respraft.rdb.values import node_bytes_max
 
 LONG_TIMEOUT: Final = "long-command-timeout"
 
@@ -23,6 +24,8 @@ DEFAULTS: Final = {
     LONG_TIMEOUT: 30_000,
     "notify-keyspace-events": 0,
     "set-max-intset-entries": 512,
+    "set-max-listpack-entries": 128,
+    "set-max-listpack-value": 64,
     "stream-node-max-bytes": 4096,
     "stream-node-max-entries": 100,
     "watch-history-max-revisions": 0,
@@ -30,8 +33,11 @@ DEFAULTS: Final = {
     "zset-max-listpack-value": 64,
 }
 """The settings with their defaults. All but those for long commands, RAFT.WATCH and keyspace
-notifications are those of Redis 7.0. The state has only what differs from the defaults. So a release that
+notifications are those of Redis 7.4. The state has only what differs from the defaults. So a release that
 changes a default also needs a new feature level."""
+
+OF_LISTPACKS: Final = ("set-max-listpack-entries", "set-max-listpack-value")
+"""The settings that exist only with `Compat.listpacks`."""
 
 _INTEGER: Final = re.compile(rb"-?[0-9]{1,19}")
 
@@ -47,12 +53,17 @@ class Settings:
     """Has no effect: RocksDB compresses what it writes."""
     list_max_listpack_size: int
     """The size of a list node. Positive: elements; -1 to -5: 4, 8, 16, 32 or 64 KiB."""
+    list_node_bytes_max: int
+    """The bytes of a list node that follow from `list_max_listpack_size`."""
     long_command_timeout: int
     """Milliseconds that a long command may run. 0: long commands are refused."""
     notify_keyspace_events: int
     """Bits for the letters (`server/pubsub/keyspace_notifications.py`). 0: each node uses its configuration
     file."""
     set_max_intset_entries: int
+    set_max_listpack_entries: int
+    set_max_listpack_value: int
+    """Length of the longest member."""
     stream_node_max_bytes: int
     """0: no limit."""
     stream_node_max_entries: int
@@ -73,6 +84,8 @@ class Settings:
         """
         self._tally = tally
         self._journal = journal
+        self.listpacks = False
+        """`Compat.listpacks` of the present feature level."""
         self.unreadable: list[str] = []
         """The names of the stored settings that could not be loaded. They have their defaults."""
         for name, default in DEFAULTS.items():
@@ -99,6 +112,8 @@ class Settings:
     def store(self, name: str, value: int) -> None:
         """Give a setting another value. This cannot be undone."""
         setattr(self, _attribute(name), value)
+        if name == "list-max-listpack-size":
+            self.list_node_bytes_max = node_bytes_max(value)
 
     def encode(self) -> bytes:
         """Return what a state must keep."""

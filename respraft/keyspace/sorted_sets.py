@@ -23,7 +23,7 @@ from typing import ClassVar, Final
 
 from respraft.keyspace import packed_scores as scores
 from respraft.keyspace.database import Database
-from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, scan_rows, values_of
+from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, LISTPACK_MAX, scan_rows, values_of
 from respraft.keyspace.packed_scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.ranks import PART_ROWS_MAX, Ranks, are_many
 from respraft.keyspace.record import (
@@ -91,6 +91,8 @@ class SortedSet:
         if collection:
             self._flags, self._size, self._bytes = _head.unpack(value)
             self._open_rows()
+            if self._size > LISTPACK_MAX and database.settings.listpacks:
+                self._flags = _SKIPLIST
         elif value:
             self._flags = value[:1]
             self._packed = value[1:]
@@ -182,6 +184,11 @@ class SortedSet:
         return popped
 
     # Many members.
+
+    def expect(self, count: int) -> None:
+        """Take note that a command names so many members. Redis takes them all for different ones."""
+        if self._database.settings.listpacks:
+            self._choose_encoding(0, count)
 
     def put_all(self, members: list[bytes], scores: list[float]) -> int:
         """Give members their scores. Return how many had another score before."""
@@ -320,14 +327,15 @@ class SortedSet:
         entries = scores.unpack(self._packed)
         return [entries[position] for position in positions]
 
-    def scan(self, cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Return the next cursor, and about `count` entries from `cursor` on.
+    def scan(self, cursor: int, count: int, *, short: bool = False) -> tuple[int, list[bytes]]:
+        """Return the next cursor, and about `count` entries from `cursor` on (`cursors.py`).
 
-        A packed sorted set is returned whole.
+        A packed sorted set is returned whole, and so is a listpack.
         """
-        if not self.collection:
-            return 0, scores.unpack(self._packed)
-        cursor, found = scan_rows(self._members, cursor, count)
+        is_listpack = self._flags == _LISTPACK and self._database.settings.listpacks
+        if not self.collection or (is_listpack and self._bytes <= AT_ONCE_BYTES_MAX):
+            return 0, list(self.entries())
+        cursor, found = scan_rows(self._members, cursor, count, short=short)
         return cursor, [score + member for member, score in found]
 
     def fill(self, entries: list[bytes]) -> None:
@@ -356,7 +364,11 @@ class SortedSet:
     def _choose_encoding(self, longest: int, count: int) -> None:
         """Take note of new members: the length of the longest one, and how many members there are now."""
         settings = self._database.settings
-        if longest > settings.zset_max_listpack_value or count > settings.zset_max_listpack_entries:
+        if (
+            longest > settings.zset_max_listpack_value
+            or count > settings.zset_max_listpack_entries
+            or (count > LISTPACK_MAX and settings.listpacks)
+        ):
             self._flags = _SKIPLIST
 
     def _put_packed(self, member: bytes, score: bytes) -> bytes | None:

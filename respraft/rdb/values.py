@@ -32,6 +32,7 @@ from respraft.rdb.primitives import (
 )
 from respraft.rdb.streams import FORM, FORM_7_2, FORM_8_6, FORM_8_8, FORMS, StreamValue, decode_stream
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_2, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
+from respraft.resp.doubles import format_double
 
 _OF_VALKEY: Final = 256
 """Added to the forms that only Valkey has, because Redis uses their bytes for others."""
@@ -151,6 +152,11 @@ def encode_text(value: bytes) -> bytes:
     return bytes((Form.STRING,)) + encode_string(value)
 
 
+def node_bytes_max(node_size: int) -> int:
+    """Return the length that a value of `list-max-listpack-size` allows a node of a list."""
+    return _COUNTED_NODE_BYTES_MAX if node_size >= 0 else _NODE_BYTES_MAX[min(-node_size, 5) - 1]
+
+
 def encode_list(elements: Iterable[bytes], node_size: int = -2) -> bytes:
     """Return a list in nodes whose size `list-max-listpack-size` limits."""
     nodes = [
@@ -174,6 +180,14 @@ def encode_hash(pairs: Sequence[tuple[bytes, bytes]], *, packed: bool) -> bytes:
     return bytes((Form.HASH,)) + encode_length(len(pairs)) + b"".join(map(encode_string, elements))
 
 
+def encode_packed_fields(fields: Iterable[Field]) -> bytes:
+    """Return a hash with TTLs as a listpack, which Redis loads in its order: that of the expire times."""
+    capped = [(field, value, min(expire_at, FIELD_EXPIRE_AT_MAX)) for field, value, expire_at in fields]
+    capped.sort(key=lambda field: field[2] or _TIME_MAX)
+    listpack = encode_listpack([part for field in capped for part in field])
+    return bytes((Form.HASH_LISTPACK_TTLS,)) + _time(capped[0][2]) + encode_string(listpack)
+
+
 def hash_parts(fields: Iterable[Field], count: int, first_ms: int, version: int) -> Iterator[bytes]:
     """Yield a hash with TTLs in parts, for Redis or for Valkey. `first_ms` is its first expire time."""
     if is_valkey(version):
@@ -188,10 +202,13 @@ def hash_parts(fields: Iterable[Field], count: int, first_ms: int, version: int)
         yield encode_length(distance) + encode_string(field) + encode_string(value)
 
 
-def encode_sorted_set(members: Sequence[tuple[bytes, float]], *, packed: bool) -> bytes:
-    """Return a sorted set; its members come in their order."""
+def encode_sorted_set(
+    members: Sequence[tuple[bytes, float]], *, packed: bool, shortest: bool = False
+) -> bytes:
+    """Return a sorted set; its members come in their order. `shortest`: scores as Redis 7.4 spells them."""
     if packed:
-        elements = [element for member, score in members for element in (member, _score_element(score))]
+        spell = format_double if shortest else _score_element
+        elements = [element for member, score in members for element in (member, spell(score))]
         return bytes((Form.SORTED_SET_LISTPACK,)) + encode_string(encode_listpack(elements))
     parts = [encode_string(member) + _double(score) for member, score in reversed(members)]
     return bytes((Form.SORTED_SET,)) + encode_length(len(members)) + b"".join(parts)
@@ -349,7 +366,7 @@ def _score_element(score: float) -> bytes | int:
 
 def _nodes(elements: Iterable[bytes], node_size: int) -> Iterator[list[bytes]]:
     """Yield the encoded elements of each node, as if they were pushed one by one at the end."""
-    bytes_max = _COUNTED_NODE_BYTES_MAX if node_size >= 0 else _NODE_BYTES_MAX[min(-node_size, 5) - 1]
+    bytes_max = node_bytes_max(node_size)
     node: list[bytes] = []
     size = OVERHEAD_BYTES
     for element in elements:

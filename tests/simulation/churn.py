@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.engine.multi import encode_transaction
-from respraft.keyspace.settings import DEFAULTS
+from respraft.keyspace.settings import DEFAULTS, OF_LISTPACKS
 from respraft.replica.columns import UNIFORM_MIN
 from tests.simulation import all_types
 
@@ -21,8 +21,10 @@ LONELY: Final = DATABASES[-1]
 """Clients only fill one key there, and replace it by SETs. So a node often starts with nothing else in it."""
 KEYS: Final = (b"k1", b"k2")
 
-THRESHOLDS: Final = [name.encode() for name in DEFAULTS if "-max-" in name and "watch" not in name]
-"""The settings that decide the encoding of a value."""
+THRESHOLDS: Final = [
+    name.encode() for name in DEFAULTS if "-max-" in name and "watch" not in name and name not in OF_LISTPACKS
+]
+"""The settings that decide the encoding of a value at every feature level."""
 
 _RUN: Final = b"""local at, replies = 1, {}
 while at <= #ARGV do

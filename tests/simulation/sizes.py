@@ -40,7 +40,7 @@ BY_SEED: Final[Table] = {
     "keyspace.sorted_sets.PACKED_MEMBERS_MAX PACKED_AGAIN_MAX PACKED_BYTES_MAX": _PACKED,
     "keyspace.sorted_sets.MANY": (16, 2, 5),
     "keyspace.sorted_sets.RANGE_MEMBERS_MIN": (2, 5, 20_000),
-    "keyspace.member_rows.MANY": (16, 2, 5),
+    "keyspace.member_rows.MANY LISTPACK_MAX": ((16, 8192), (2, 8192), (5, 10)),
     "keyspace.lists.CHUNK_ELEMENTS_MAX CHUNK_ELEMENTS_MIN PACKED_AGAIN_MAX CHUNK_BYTES_MAX": (
         (3, 2, 1, 4096),
         (3, 2, 1, 60),

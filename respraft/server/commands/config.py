@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from respraft.commands.internal import OLD_NAMES, REPLICATED, parse_setting, refused
+from respraft.commands.internal import OLD_NAMES, REPLICATED, has_setting, parse_setting, refused
 from respraft.compat import Compat, at_level
 from respraft.config import Config, ConfigError
 from respraft.engine.acl_users import DEFAULT
@@ -134,7 +134,8 @@ def _has_leader(server: ServerView) -> bool:
 def _names(server: ServerView) -> list[str]:
     """Return the names of all settings, sorted."""
     shared = [*REPLICATED, *OLD_NAMES] if server.settings() else []
-    return sorted([*SETTINGS, *shared])
+    compat = _compat(server)
+    return sorted([*SETTINGS, *[name for name in shared if has_setting(name, compat)]])
 
 
 def _matching(names: list[str], patterns: Args) -> dict[bytes, str]:
