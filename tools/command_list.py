@@ -10,38 +10,16 @@ from tools.markdown import link, table
 from tools.published import OF_REDIS_8
 from tools.source import find, one_line
 
-_WEIGHED: Final = "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]"
-_TRIMMING: Final = "<MAXLEN | MINID> [= | ~] threshold [LIMIT count]"
-_POLICY: Final = "[KEEPREF | DELREF | ACKED]"
-
 _SYNTAX: Final = {
     "bitfield": "BITFIELD key [GET encoding offset | SET encoding offset value | "
     "INCRBY encoding offset increment | OVERFLOW <WRAP | SAT | FAIL>] ...",
     "client|kill": "CLIENT KILL <ip:port | [ID client-id] [TYPE type] [USER username] [ADDR ip:port] "
     "[LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE seconds]>",
-    "command|getkeys": "COMMAND GETKEYS command [arg ...]",
-    "command|getkeysandflags": "COMMAND GETKEYSANDFLAGS command [arg ...]",
     "debug": "DEBUG ERROR text",
-    "bitop": "BITOP <AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
-    "hscan": "HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
     "replicaof": "REPLICAOF NO ONE",
-    "set": "SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] "
-    "[EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
     "slaveof": "SLAVEOF NO ONE",
-    "xadd": f"XADD key [NOMKSTREAM] {_POLICY} [IDMP producer iid | IDMPAUTO producer] [{_TRIMMING}] <* | id> "
-    "field value [field value ...]",
-    "xreadgroup": "XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] "
-    "[NOACK] STREAMS key [key ...] id [id ...]",
-    "xtrim": f"XTRIM key {_TRIMMING} {_POLICY}",
-    "zinter": f"ZINTER {_WEIGHED} [WITHSCORES]",
-    "zinterstore": f"ZINTERSTORE destination {_WEIGHED}",
-    "zrank": "ZRANK key member [WITHSCORE]",
-    "zrevrank": "ZREVRANK key member [WITHSCORE]",
-    "zscan": "ZSCAN key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
-    "zunion": f"ZUNION {_WEIGHED} [WITHSCORES]",
-    "zunionstore": f"ZUNIONSTORE destination {_WEIGHED}",
 }
-"""Where the arguments that Redis 7.0 publishes are unreadable, or not those that respraft takes."""
+"""Where the arguments that Redis publishes are unreadable, or not those that respraft takes."""
 
 _RAFT_PAGE: Final = "raft-commands.md"
 
@@ -77,12 +55,12 @@ def _line(command: Definition) -> str:
 
 
 def _release(command: Definition) -> str:
-    """Return the mark of a command that is newer than Redis 7.0. Valkey continues the versions of 7.2."""
+    """Return the mark of a command that is newer than Redis 7.4. Valkey has versions 8 and 9, too."""
     if command.documentation is not None:
         return ""
     major, minor, _ = map(int, published()[command.full_name]["docs"]["since"].split("."))
     server = "Valkey" if major > 7 and command.full_name not in OF_REDIS_8 else "Redis"
-    return f" ({server} {major}.{minor})" if (major, minor) > (7, 0) else ""
+    return f" ({server} {major}.{minor})" if (major, minor) > (7, 4) else ""
 
 
 def _refused() -> str:

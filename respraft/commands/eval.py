@@ -147,6 +147,6 @@ def flush(ctx: Context, args: Args) -> Reply:
 
 
 @command("SCRIPT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
-def help_(_ctx: Context, _args: Args) -> Reply:
+def help_(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("SCRIPT", _HELP)
+    return help_reply("SCRIPT", _HELP, ctx.compat)

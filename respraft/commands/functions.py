@@ -202,9 +202,9 @@ def stats(ctx: CallingContext, _args: Args) -> Reply:
 
 
 @command("FUNCTION|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
-def help_(_ctx: Context, _args: Args) -> Reply:
+def help_(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("FUNCTION", _HELP)
+    return help_reply("FUNCTION", _HELP, ctx.compat)
 
 
 @command("FCALL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)

@@ -135,10 +135,10 @@ def freq(ctx: Context, args: Args) -> None:
         )
 
 
-@command("OBJECT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.ANYWHERE)
-def object_help(_ctx: Context | None, _args: Args) -> Reply:
+@command("OBJECT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
+def object_help(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("OBJECT", _HELP)
+    return help_reply("OBJECT", _HELP, ctx.compat)
 
 
 @command("MEMORY|USAGE", arity=-3, flags=READONLY, keys=SECOND, differs=True)

@@ -125,10 +125,10 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> int:
     return consumer.pending
 
 
-@command("XGROUP|HELP", arity=2, flags=LOADING | STALE, kind=Kind.ANYWHERE)
-def xgroup_help(_ctx: Context | None, _args: Args) -> Reply:
+@command("XGROUP|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
+def xgroup_help(ctx: Context, _args: Args) -> Reply:
     """Return the subcommands."""
-    return help_reply("XGROUP", _HELP)
+    return help_reply("XGROUP", _HELP, ctx.compat)
 
 
 @command("XACK", arity=-4, flags=WRITE | FAST, keys=FIRST)

@@ -102,10 +102,10 @@ def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     ]
 
 
-@command("XINFO|HELP", arity=2, flags=LOADING | STALE, kind=Kind.ANYWHERE)
-def xinfo_help(_ctx: Context | None, _args: Args) -> Reply:
+@command("XINFO|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
+def xinfo_help(ctx: Context, _args: Args) -> Reply:
     """Return the subcommands."""
-    return help_reply("XINFO", _HELP)
+    return help_reply("XINFO", _HELP, ctx.compat)
 
 
 def _existing_stream(ctx: Context, key: bytes) -> Stream:

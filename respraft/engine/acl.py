@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat
 from respraft.engine.definition import INTERNAL, NO_AUTH, Args, Definition, defined
-from respraft.engine.documentation import categories, published
+from respraft.engine.documentation import categories, published, published_at
 from respraft.engine.glob import PatternMatcher
 from respraft.engine.key_specs import key_uses
 from respraft.resp.errors import ReplyError, quoted
@@ -132,11 +132,14 @@ class Selector:
         self._patterns: list[_Pattern] = []
         self._channels: dict[bytes, PatternMatcher] = {}
         self._commands = [f"-{_ALL}"]  # In the order in which they apply.
+        self._forbids_none = False
         self._allowed: dict[bytes, bool] = {}  # Cached decisions, by command.
 
     @property
     def all_commands(self) -> bool:
         """Whether every command is allowed."""
+        if self._compat.redis_7_4:
+            return self._forbids_none
         return self._commands == [f"+{_ALL}"]
 
     def change(self, rule: bytes) -> None:
@@ -230,7 +233,7 @@ class Selector:
             )
         letters, tilde, text = rule[1:].partition(b"~") if rule[:1] == b"%" else (b"RW", b"~", rule[1:])
         uses = {b"R": _READS, b"W": _WRITES, b"RW": _READS | _WRITES, b"WR": _READS | _WRITES}
-        if not tilde or letters.upper() not in uses or _SPACES.search(text):
+        if not (tilde or self._compat.redis_7_4) or letters.upper() not in uses or _SPACES.search(text):
             raise ValueError(_WRONG_FORM)
         use = uses[letters.upper()]
         for place, pattern in enumerate(self._patterns):
@@ -259,17 +262,19 @@ class Selector:
             self.denies_long = rule[0] == "-"
             return
         if name == _ALL:
-            self._commands = [rule]
+            self._commands, self._forbids_none = [rule], rule[0] == "+"
             self.denies_long = self.denies_long and rule[0] == "-"
             return
         self._commands = [
             each for each in self._commands if each[1:] != name and not each[1:].startswith(f"{name}|")
         ]
+        if self._compat.redis_7_4:  # ACL LIST shows the rules as they were given.
+            self._commands.append(rule)
+            self._forbids_none = all(each[0] == "+" for each in self._commands)
+            return
         command = name.partition("|")[0]
         before = self._commands
-        if command.startswith(_RAFT) and self._compat.acl_normal_form:  # Rules about other spellings count.
-            before = [each for each in before if each[1:].startswith((_RAFT, "@"))]
-        elif name[0] != "@" or not self._compat.acl_category_overrides:
+        if name[0] != "@" or not self._compat.acl_category_overrides:
             before = [each for each in before if each[1:] == command or each[1] == "@"]
         if before[-1] not in (f"{rule[0]}{_ALL}", f"{rule[0]}{command}"):  # Otherwise it changes nothing.
             self._commands.append(rule)
@@ -291,7 +296,7 @@ class Selector:
 
     def _rules_for(self, definition: Definition, *others: str) -> list[str]:
         """Return the rules about a command, and those of `others` that are there. The last one counts."""
-        named = {_ALL, *(f"@{category}" for category in categories(definition))}
+        named = {_ALL, *(f"@{category}" for category in categories(definition, self._compat))}
         for name in _spellings(definition):
             named |= {name, name.partition("|")[0]}
         return [rule for rule in self._commands if rule[1:] in named or rule in others]
@@ -380,21 +385,22 @@ class User:
         """Tell whether the user may read a key with some command."""
         return any(selector.may_read(key) for selector in self.selectors)
 
-    def flags(self) -> list[str]:
-        """Return the flags for ACL GETUSER and ACL LIST."""
+    def flags(self, payloads: str = "") -> list[str]:
+        """Return the flags for ACL GETUSER and ACL LIST. `payloads` stands for a missing flag about them."""
         flags = ["on" if self.enabled else "off"]
         if self.without_password:
             flags.append("nopass")
-        return [*flags, self.payloads] if self.payloads else flags
+        payloads = self.payloads or payloads
+        return [*flags, payloads] if payloads else flags
 
-    def rules(self) -> list[bytes]:
+    def rules(self, payloads: str = "") -> list[bytes]:
         """Return the rules in their normal form. Each further selector is one rule."""
         first, *others = [selector.rules() for selector in self.selectors]
-        tokens = [*self.flags(), *(f"#{password}" for password in self.passwords)]
+        tokens = [*self.flags(payloads), *(f"#{password}" for password in self.passwords)]
         return [*map(str.encode, tokens), *first, *(b"(%b)" % b" ".join(other) for other in others)]
 
     def text(self) -> bytes:
-        """Return the rules as ACL LIST shows them."""
+        """Return the rules as one text."""
         return b" ".join(self.rules())
 
 
@@ -476,9 +482,9 @@ def has_spaces(name: bytes) -> bool:
 
 
 @cache
-def all_categories() -> dict[str, frozenset[str]]:
+def all_categories(compat: Compat) -> dict[str, frozenset[str]]:
     """Return the categories of all commands, also of those that respraft refuses."""
-    found = {name: frozenset(facts["categories"]) for name, facts in published().items()}
+    found = {name: frozenset(facts["categories"]) for name, facts in published_at(compat).items()}
     return found | {
         definition.full_name: frozenset(categories(definition))
         for definition in defined()
@@ -600,7 +606,7 @@ def _check_names(rule: bytes, compat: Compat) -> None:
             _check_names(part, compat)
     if rule[:1] not in (b"+", b"-"):
         return
-    known = all_categories()
+    known = all_categories(compat)
     name = rule[1:].decode("latin-1").lower()
     if name == _LONG:
         if not compat.long_commands:

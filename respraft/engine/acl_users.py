@@ -13,10 +13,10 @@ change.
 from typing import Final
 
 from respraft.compat import NEW_CLUSTER
-from respraft.engine.acl import COMMAND, KEY, Denial, User, is_normal, load_user
+from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User, is_normal, load_user
 from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.system_tables import SystemTable
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import ReplyError, quoted
 
 AS: Final = b"AS"
 """First argument of a command that names its user. What a client sends under this name never gets into a
@@ -24,6 +24,12 @@ batch."""
 
 DEFAULT: Final = b"default"
 """The user of connections that have not logged in as another one."""
+
+_AT_EXEC: Final = {
+    COMMAND: "execute the command or subcommand",
+    KEY: "touch the specified keys",
+    CHANNEL: "access one of the channels used as arguments",
+}
 
 
 class Users:
@@ -134,14 +140,30 @@ def needs_check(definition: Definition) -> bool:
     return not definition.flags & INTERNAL and (definition.kind is Kind.WRITE or definition.flags & CALLS > 0)
 
 
-def refuse(definition: Definition, denial: Denial) -> ReplyError:
-    """Return the error for a command that its user may not run."""
+def refuse(user: User, denial: Denial, *, at_exec: bool = False) -> ReplyError:
+    """Return the error for a command that its user may not run. `at_exec`: it was allowed when queued."""
     if denial.option:
         return ReplyError(
             "ERR", f"{denial.option} option of SORT denied due to insufficient ACL permissions."
         )
-    if denial.reason == COMMAND:
-        what = f"run the '{definition.full_name}' command"
-    else:
-        what = f"access one of the {'keys' if denial.reason == KEY else 'channels'} used as arguments"
-    return ReplyError("NOPERM", f"this user has no permissions to {what}")
+    reason = denial.reason
+    if not user.compat.redis_7_4:
+        what = f"access one of the {reason}s used as arguments"
+        if reason == COMMAND:
+            what = f"run the '{quoted(denial.object)}' command"
+        return ReplyError("NOPERM", f"this user has no permissions to {what}")
+    if at_exec:
+        return ReplyError(
+            "NOPERM",
+            "ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This "
+            f"command is no longer allowed for the following reason: no permission to {_AT_EXEC[reason]}",
+        )
+    text = explain(user, denial) if reason == COMMAND else f"No permissions to access a {reason}"
+    return ReplyError("NOPERM", text)
+
+
+def explain(user: User, denial: Denial) -> str:
+    """Return a denial in words, with the name of the command, key or channel."""
+    who = f"User {quoted(user.name)}" if user.compat.redis_7_4 else "This user"
+    verb = "run" if denial.reason == COMMAND else "access"
+    return f"{who} has no permissions to {verb} the '{quoted(denial.object)}' {denial.reason}"

@@ -1,7 +1,8 @@
 """What COMMAND INFO, COMMAND DOCS and the HELP subcommands say of a command, and its syntax.
 
-`redis_commands.json` has what Redis publishes about all of its commands: COMMAND DOCS, categories, tips and
-the use of keys. `make generate` writes it, so a command that Redis has needs no documentation in its
+`redis_commands.json` has what Redis 7.4 publishes about all of its commands: COMMAND DOCS, flags, categories,
+tips and the use of keys. The field `earlier` has what differs below feature level 3.
+`make generate` writes it, so a command that Redis has needs no documentation in its
 definition. Other commands bring theirs: a dictionary with the fields of COMMAND DOCS
 (`Definition.documentation`).
 """
@@ -14,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from respraft.compat import CURRENT, Compat
 from respraft.engine.definition import (
     ADMIN,
     FAST,
@@ -41,6 +43,14 @@ def published() -> dict[str, Any]:
     """Return what Redis publishes about its commands, by full name. Loaded when it is first needed."""
     commands: dict[str, Any] = msgspec.json.decode(PUBLISHED_PATH.read_bytes())
     return commands
+
+
+@cache
+def published_at(compat: Compat) -> dict[str, Any]:
+    """Return the same for the version of Redis that a feature level reports."""
+    if compat.redis_7_4:
+        return published()
+    return {name: facts | facts.get("earlier", {}) for name, facts in published().items()}
 
 
 def own_command(
@@ -115,14 +125,14 @@ def argument(
     return description
 
 
-def command_info(definition: Definition) -> list[Any]:
+def command_info(definition: Definition, compat: Compat = CURRENT) -> list[Any]:
     """Return the element of COMMAND INFO's reply for one command."""
-    facts = _facts(definition)
-    subcommands = [command_info(subcommand) for subcommand in definition.subcommands.values()]
+    facts = _facts(definition, compat)
+    subcommands = [command_info(subcommand, compat) for subcommand in definition.subcommands.values()]
     return [
         definition.full_name.encode(),
-        definition.arity,
-        _statuses(name for flag, name in FLAG_NAMES.items() if definition.flags & flag),
+        facts["arity"],
+        _statuses(facts["flags"]),
         *definition.keys,
         _statuses(f"@{category}" for category in facts["categories"]),
         SetReply([tip.encode() for tip in facts["tips"]]),
@@ -154,9 +164,9 @@ def group(definition: Definition) -> str:
     return name
 
 
-def categories(definition: Definition) -> list[str]:
+def categories(definition: Definition, compat: Compat = CURRENT) -> list[str]:
     """Return the command's ACL categories."""
-    names: list[str] = _facts(definition)["categories"]
+    names: list[str] = _facts(definition, compat)["categories"]
     return names
 
 
@@ -172,10 +182,10 @@ def syntax(definition: Definition) -> str:
     return " ".join([definition.name.decode().replace("|", " "), *map(_argument_syntax, arguments)])
 
 
-def _facts(definition: Definition) -> dict[str, Any]:
+def _facts(definition: Definition, compat: Compat = CURRENT) -> dict[str, Any]:
     """Return the entry of `redis_commands.json`, or one like it for a command that Redis does not have."""
     if definition.documentation is None and definition.full_name in published():
-        facts: dict[str, Any] = published()[definition.full_name]
+        facts: dict[str, Any] = published_at(compat)[definition.full_name]
         return facts
     flags = definition.flags
     of_flags = {
@@ -187,6 +197,8 @@ def _facts(definition: Definition) -> dict[str, Any]:
         "dangerous": flags & ADMIN,
     }
     return {
+        "arity": definition.arity,
+        "flags": [name for flag, name in FLAG_NAMES.items() if flags & flag],
         "categories": [category for category, is_set in of_flags.items() if is_set],
         "tips": [],
         "key_specifications": _key_specifications(definition),
@@ -247,19 +259,20 @@ def _argument_syntax(description: Mapping[str, Any]) -> str:
     elif kind == "block":
         value = " ".join(parts)
     else:
-        value = "" if kind == "pure-token" else description["name"]
+        value = "" if kind == "pure-token" else description.get("display_text", description["name"])
     text = f"{token} {value}".strip()
     if "multiple" in flags:
         text += f" [{text if 'multiple_token' in flags else value} ...]"
     return f"[{text}]" if "optional" in flags else text
 
 
-def help_reply(command: str, lines: Sequence[str]) -> Reply:
+def help_reply(command: str, lines: Sequence[str], compat: Compat) -> Reply:
     """Return a help text in Redis's form: simple strings, which redis-cli shows as plain lines.
 
     Args:
         command: The command that has the subcommands, upper-case.
         lines: The syntax of each subcommand, followed by its explanation, which is indented by four.
+        compat: The switches of the cluster.
     """
     return [
         SimpleString(line)
@@ -267,6 +280,6 @@ def help_reply(command: str, lines: Sequence[str]) -> Reply:
             f"{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
             *lines,
             "HELP",
-            "    Prints this help.",
+            "    Print this help." if compat.redis_7_4 else "    Prints this help.",
         )
     ]

@@ -44,10 +44,13 @@ NEW_EVENT: Final = 1 << 13
 """A key was created. Another effect follows that says how."""
 
 KEY_READS: Final = 1 << 14
-"""No effect, but wanted like one: the outcome of a script says whether it has read keys (`KeysRead`)."""
+"""No effect, but wanted like one: the outcome of a command says which keys its scripts have read."""
 
 PENDING_CHANGED: Final = 1 << 15
 """A consumer group may have an entry for XREADGROUP CLAIM sooner than before. Only blocked clients care."""
+
+DENIALS: Final = 1 << 16
+"""The same for the nested commands that ACL rules have forbidden. See `observations.py` for both."""
 
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""

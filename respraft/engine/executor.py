@@ -39,7 +39,7 @@ from respraft.engine.definition import (
     Kind,
 )
 from respraft.engine.disk_full import NO_ROOM, full_node
-from respraft.engine.effects import KEY_READS, PLACE_BITS
+from respraft.engine.effects import DENIALS, PLACE_BITS
 from respraft.engine.entry_reads import EntryReads
 from respraft.engine.multi import (
     ARGUMENTS_MAX,
@@ -51,7 +51,7 @@ from respraft.engine.multi import (
     work_of,
 )
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.outcomes import KeysRead, NeedsLog, Outcome
+from respraft.engine.outcomes import NeedsLog, Observed, Outcome
 from respraft.engine.resolver import Resolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripting import NeedsLogEntry, Scripting
@@ -208,8 +208,10 @@ class Executor:
         denial = None if user is None else user.denial(definition, args)
         if caller is _SCRIPT:
             return self.scripting.admit(definition, args, denial)
-        if denial is not None:
-            return refuse(definition, denial)
+        if user is not None and denial is not None:
+            if caller is _WRAPPER and self.context.effects.wanted & DENIALS:
+                self.scripting.observe().deny(denial, in_script=False)
+            return refuse(user, denial, at_exec=caller is _MULTI)
         if caller is _WRAPPER and definition.flags & NO_SCRIPT:
             return None if definition.flags & CALLS and self._depth <= DEPTH_MAX else not_allowed_inside()
         return None
@@ -378,9 +380,8 @@ class Executor:
             return NeedsLog(args)
         if not context.is_write and definition is not self._transaction:
             reply = encode_strings(reply)
-        if context.effects.wanted & KEY_READS and definition.flags & CALLS and self.scripting.has_read:
-            return KeysRead(reply)
-        return reply
+        observations = self.scripting.observations
+        return reply if observations is None else Observed(reply, observations)
 
     # A log entry.
 

@@ -65,6 +65,17 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
     return uses
 
 
+def has_counted_keys(definition: Definition, args: Args) -> bool:
+    """Tell whether a command has as many keys as its `numkeys` argument says. True if it has no such one."""
+    for specification in key_specifications(definition):
+        if specification["find_keys"]["type"] == "keynum":
+            start = _start(specification["begin_search"], args)
+            number = args[start + specification["find_keys"]["spec"]["keynumidx"]]
+            found = _found(specification, args, start)
+            return bool(found) and len(found) == int(number)
+    return True
+
+
 def _start(search: dict[str, Any], args: Args) -> int:
     """Return the position at which the keys of a specification begin. 0: the command has none of them."""
     where = search["spec"]

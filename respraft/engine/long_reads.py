@@ -14,7 +14,7 @@ from respraft.engine.budget import ENTRY_BYTES_MAX
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import ExpiryAhead
 from respraft.engine.definition import Args, Definition
-from respraft.engine.effects import KEY_READS, PLACE_BITS
+from respraft.engine.effects import DENIALS, KEY_READS, PLACE_BITS
 from respraft.engine.entry_reads import EntryReads, StateCopy
 from respraft.engine.executor import READS_TOO_LONG, Executor
 from respraft.engine.long_commands import (
@@ -27,7 +27,7 @@ from respraft.engine.long_commands import (
     error_of,
 )
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.outcomes import KeysRead, NeedsLog, Outcome, replies_of
+from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import InWorker, RunLater, Verdict
 from respraft.resp.large_replies import encode_ahead, is_large
@@ -123,7 +123,7 @@ class LongReadStarter:
             context.log_time_ms,
             context.now_ms,
             self._rng.getrandbits(_SEED_BITS),
-            context.effects.wanted & KEY_READS,
+            context.effects.wanted & (KEY_READS | DENIALS),
             executor.resolver.is_disk_full,
             copy.written_bytes,
             WorkerMeter(self._meter),
@@ -231,7 +231,7 @@ def _run(job: _Job, store: StateStore) -> _Result | None:
 
 def _encoded(args: Args, outcome: Outcome) -> Outcome:
     reply = encode_ahead(replies_of([outcome])[0], is_transaction=args[0] == TRANSACTION)
-    return KeysRead(reply) if isinstance(outcome, KeysRead) else reply
+    return Observed(reply, outcome.observations) if isinstance(outcome, Observed) else reply
 
 
 def _executor(job: _Job, keyspace: Keyspace, meter: Meter) -> Executor:

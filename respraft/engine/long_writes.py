@@ -12,12 +12,13 @@ from respraft.engine.acl_users import original
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo
 from respraft.engine.definition import Args, Definition
-from respraft.engine.effects import KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
+from respraft.engine.effects import DENIALS, KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
 from respraft.engine.executor import Executor
 from respraft.engine.long_commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
-from respraft.engine.outcomes import KeysRead, Outcome, replies_of
+from respraft.engine.observations import Observations
+from respraft.engine.outcomes import Observed, Outcome, replies_of
 from respraft.engine.packed_effects import PackedEffects, of_kinds, pack
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import Kept, LongWrite
@@ -36,8 +37,7 @@ _NO_LIMIT: Final = 1 << 60
 @dataclass(frozen=True, slots=True)
 class _Result:
     reply: Reply
-    has_read: bool
-    """See `KeysRead`."""
+    observations: Observations | None
     published: dict[tuple[int, bytes], list[int]]
     """For each kind of message and channel, the places in a transaction's reply that count its receivers."""
     fingerprint: int
@@ -86,8 +86,8 @@ class LongWriteRun:
                 cast(list[Reply], result.reply)[place] = receivers
         count_completed(self._meter, WRITE, self._command, self.stopwatch.took_us, result.counted)
         outcome: Outcome = result.reply
-        if result.has_read and effects.wanted & KEY_READS:
-            outcome = KeysRead(result.reply)
+        if result.observations is not None and effects.wanted & (KEY_READS | DENIALS):
+            outcome = Observed(result.reply, result.observations)
         return Kept(outcome, result.fingerprint, list(of_kinds(result.effects, effects.wanted)))
 
     def close(self) -> None:
@@ -128,7 +128,7 @@ def _run(
     keyspace.begin_flush()()
     return _Result(
         encode_ahead(reply, is_transaction=write.command[0] == TRANSACTION) if is_large([reply]) else reply,
-        isinstance(outcomes[0], KeysRead),
+        outcomes[0].observations if isinstance(outcomes[0], Observed) else None,
         _published(write.command, reply),
         fingerprint,
         effects,

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias, cast
 
+from respraft.engine.observations import Observations
 from respraft.replica.state_machine import Command, ContinueLater, InWorker, RunLater, TooLong
 from respraft.resp.replies import Reply
 
@@ -16,18 +17,19 @@ class NeedsLog:
 
 
 @dataclass(frozen=True, slots=True)
-class KeysRead:
-    """The reply of a script that has read keys. It has this form only while `KEY_READS` is wanted."""
+class Observed:
+    """The reply of a command with observations. It has this form only while such observations are wanted."""
 
     reply: Reply
+    observations: Observations
 
 
-Outcome: TypeAlias = Reply | NeedsLog | KeysRead | ContinueLater | TooLong | InWorker | RunLater
+Outcome: TypeAlias = Reply | NeedsLog | Observed | ContinueLater | TooLong | InWorker | RunLater
 
 
 def replies_of(outcomes: Sequence[Outcome]) -> Sequence[Reply]:
     """Return the replies of commands that have run to their end."""
     for outcome in outcomes:
-        if type(outcome) is KeysRead:
-            return [cast(Reply, each.reply if isinstance(each, KeysRead) else each) for each in outcomes]
+        if type(outcome) is Observed:
+            return [cast(Reply, each.reply if isinstance(each, Observed) else each) for each in outcomes]
     return cast(Sequence[Reply], outcomes)

@@ -15,15 +15,27 @@ import msgspec
 
 from respraft.compat import Compat
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
+from respraft.engine.acl_users import refuse
 from respraft.engine.budget import LOAD_UNITS_MAX
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context
 from respraft.engine.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
-from respraft.engine.definition import NO_AUTH, NO_SCRIPT, READONLY, UNMETERED, Args, Definition, Kind
+from respraft.engine.definition import (
+    NO_AUTH,
+    NO_SCRIPT,
+    READONLY,
+    UNMETERED,
+    Args,
+    Definition,
+    Kind,
+    keys_of,
+)
 from respraft.engine.disk_full import NO_ROOM
-from respraft.engine.documentation import published
+from respraft.engine.documentation import published, published_at
+from respraft.engine.effects import DENIALS, KEY_READS
 from respraft.engine.numbers import parse_int64
+from respraft.engine.observations import Observations
 from respraft.engine.resolver import Resolver
 from respraft.engine.script_commands import AT_ALL_LEVELS, newer_command
 from respraft.keyspace.record import STREAM
@@ -154,8 +166,7 @@ class Scripting:
         self._reads: dict[bytes, int] = {}
         """How often scripts have not written since they wrote, by the argument that names them."""
         # Of the client's command.
-        self.has_read = False
-        """One of its scripts has read keys."""
+        self.observations: Observations | None = None
         self._scripts_begun = self._logged_lines = self._checksum_before = 0
         # Of the present script.
         self._start = _Start(ctx, 0)
@@ -239,9 +250,15 @@ class Scripting:
 
     def begin_command(self) -> None:
         """Begin a client's command."""
-        self.has_read = False
+        self.observations = None
         self._scripts_begun = self._logged_lines = 0
         self._checksum_before = self.writes_checksum
+
+    def observe(self) -> Observations:
+        """Return the observations of the client's command, to add one."""
+        if self.observations is None:
+            self.observations = Observations()
+        return self.observations
 
     def retract(self) -> None:
         """End a client's command that will run again."""
@@ -368,7 +385,7 @@ class Scripting:
                 return self._forbid(definition)
             flags &= ~NO_SCRIPT  # The function of a blocking command never waits.
         if denial is not None:
-            return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
+            return self._deny(denial)
         waits = None if ctx.compat.redis_7_4 else definition.waits
         if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=True):
             spelled = args[0].decode("latin-1")
@@ -380,8 +397,8 @@ class Scripting:
                 raise NeedsLogEntry
             self._has_written = True
             self.writes_checksum = crc32(b" ".join(args), self.writes_checksum)
-        if flags & READONLY:
-            self.has_read = True
+        if flags & READONLY and ctx.effects.wanted & KEY_READS:
+            self.observe().read(keys_of(definition, args))
         if self.show is not None and not flags & UNMETERED:
             self.show(ctx.database, args)
         return self._forbid(definition) if flags & NO_SCRIPT else None
@@ -390,6 +407,16 @@ class Scripting:
         refusal = not_allowed_inside()
         self._meter.count_script_call(definition, refusal)
         return refusal
+
+    def _deny(self, denial: Denial) -> ReplyError:
+        """Return the error for a command that the user of the script may not run."""
+        ctx, user = self._ctx, self._resolver.user
+        if ctx.effects.wanted & DENIALS:
+            self.observe().deny(denial, in_script=True)
+        if user is None or not ctx.compat.redis_7_4:
+            return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
+        refusal = refuse(user, denial)
+        return refusal if denial.option else ReplyError("ERR", f"ACL failure in script: {refusal.text}")
 
     # The interpreter calls the next methods (`Host` in `lua/state.py`).
 
@@ -488,7 +515,7 @@ def _allows(user: User, definition: Definition, args: Args) -> bool:
 def _refuse(args: Args, compat: Compat) -> ReplyError:
     """Return the error for a command that no script may call, or that does not exist."""
     as_redis = compat.redis_edge_replies
-    facts, name = published(), _published_name(args if as_redis else args[:1])
+    facts, name = published_at(compat), _published_name(args if as_redis else args[:1])
     if name not in facts or not compat.has_commands_of(facts[name].get("level", 1)):
         return ReplyError("ERR", "Unknown Redis command called from script")
     arity = facts[name]["arity"]

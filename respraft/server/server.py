@@ -232,6 +232,7 @@ class Server:
             lambda: keyspace.users,
             self.effects,
             describe=partial(describe, self),
+            wall_ms=self.stats.wall_ms,
             keeps_channels=self.subscriptions.all_allowed,
             has_caught_up=lambda: self.replica.has_session,
             expel=self.clients.expel,

@@ -4,9 +4,7 @@ The server checks many commands at once if they are alike. So no allowed command
 """
 
 import socket
-import tempfile
 from collections.abc import Callable
-from pathlib import Path
 from random import Random
 from typing import Any, Final
 
@@ -15,7 +13,7 @@ import pytest
 from tests.integration import wire
 from tests.integration.cluster import Cluster
 from tests.integration.ports import LOOPBACK
-from tests.unit.commands.redis_server import RedisServer
+from tests.unit.commands.redis_server import REFERENCE, reference
 
 PIPELINES: Final = 100
 
@@ -85,12 +83,12 @@ def outcome(pipeline: str, connect: Callable[[], socket.socket]) -> list[Any]:
         return replies + [admin.read() for _ in STATE.split("|")]
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 def test_random_pipelines_of_limited_users_get_the_replies_of_redis(shared_cluster: Cluster) -> None:
     def connect() -> socket.socket:
         return socket.create_connection((LOOPBACK, shared_cluster.nodes[1].client_port))
 
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as redis:
+    with reference(REFERENCE) as redis:
         for one in (redis.connect, connect):
             assert outcome(f"{USERS} | ECHO end", one)[1:3] == [b"OK", b"OK"]
         for seed in range(PIPELINES):

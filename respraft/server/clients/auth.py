@@ -13,18 +13,20 @@ each change, and closes the connections whose password is not valid.
 
 import itertools
 import logging
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
 from respraft.compat import CURRENT, Compat
 from respraft.engine.acl import Denial, User, changed, hash_of, unreadable_error
 from respraft.engine.acl_users import DEFAULT, Users, needs_check, original, refuse
 from respraft.engine.definition import CALLS, Args, Definition
-from respraft.engine.effects import USERS_CHANGED
+from respraft.engine.effects import DENIALS, USERS_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.observations import LOGGED_BYTES_MAX
+from respraft.engine.outcomes import Observed, Outcome
 from respraft.engine.table import CommandTable
 from respraft.node.interface import EffectReceiver
 from respraft.replica.command_group import CommandGroup
@@ -41,8 +43,10 @@ MERGED_ENTRIES: Final = 10
 AUTH: Final = "auth"
 """Reason of an entry: a wrong password."""
 
-LOGGED_BYTES_MAX: Final = 1024
-"""An entry has only the beginning of a longer key, channel or user name, because clients choose them."""
+TOP_LEVEL: Final = "toplevel"
+MULTI: Final = "multi"
+SCRIPT: Final = "lua"
+"""The contexts of an entry."""
 
 _ALL: Final = (b"on", b"nopass", b"~*", b"&*", b"+@all")
 
@@ -67,6 +71,15 @@ class Account(Caller, Protocol):
     def renew_check(self) -> None: ...
 
 
+class _Event(NamedTuple):
+    """A denial. Equal ones share an entry of ACL LOG."""
+
+    reason: str
+    context: str
+    object: bytes
+    user: bytes
+
+
 @dataclass(slots=True)
 class LogEntry:
     """An entry of ACL LOG."""
@@ -74,14 +87,15 @@ class LogEntry:
     number: int
     reason: str
     context: str
-    """toplevel or multi."""
     object: bytes
     user: bytes
-    created_ms: float
-    updated_ms: float
-    client: bytes
+    created_unix_ms: int
+    updated_unix_ms: int = 0
+    updated_ms: float = 0.0
+    """On the clock that never goes back."""
+    client: bytes = b""
     """Its line in CLIENT LIST."""
-    count: int = 1
+    count: int = 0
 
 
 class Accounts(EffectReceiver):
@@ -113,7 +127,8 @@ class Accounts(EffectReceiver):
         password = (b">" + requirepass.encode(),) if requirepass else ()
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
         self._users: Callable[[], Users | None] = lambda: None
-        self._describe: Callable[[Any], bytes] = lambda _client: b""
+        self._describe: Callable[[Any, str], bytes] = lambda _client, _command: b""
+        self._wall_ms: Callable[[], int] = lambda: 0
         self._keeps_channels: Callable[[Any], bool] = lambda _client: True
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
@@ -125,13 +140,16 @@ class Accounts(EffectReceiver):
         self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
+        self.denied: Counter[str] = Counter()
+        """How many denials there were since the start, by their reason."""
 
     def follow(
         self,
         users: Callable[[], Users],
         effects: EffectQueue,
         *,
-        describe: Callable[[Any], bytes],
+        describe: Callable[[Any, str], bytes],
+        wall_ms: Callable[[], int],
         keeps_channels: Callable[[Any], bool],
         has_caught_up: Callable[[], bool],
         expel: Callable[[Any], None],
@@ -142,7 +160,8 @@ class Accounts(EffectReceiver):
         Args:
             users: Returns them.
             effects: Tell when they change.
-            describe: Returns a connection's line in CLIENT LIST.
+            describe: Returns a connection's line in CLIENT LIST, with the name of a command.
+            wall_ms: Returns the Unix time.
             keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
             has_caught_up: Tells whether the node has applied all entries committed before its start.
             expel: Closes a connection at once, and drops its commands.
@@ -154,8 +173,9 @@ class Accounts(EffectReceiver):
         self._flush = flush
         self._users = users
         self._describe = describe
+        self._wall_ms = wall_ms
         self._keeps_channels = keeps_channels
-        effects.listen(self, USERS_CHANGED)
+        effects.listen(self, USERS_CHANGED | DENIALS)
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""
@@ -217,7 +237,8 @@ class Accounts(EffectReceiver):
         """
         user = self[name]
         if user is None or not user.has_password(password):
-            self._note(client, AUTH, command, name)
+            context = TOP_LEVEL if client.transaction is None else MULTI
+            self._note(client, _Event(AUTH, context, command, name), command.decode("ascii").lower())
             raise wrong_password()
         if self._catching_up:
             self._early[client] = hash_of(password)
@@ -240,7 +261,10 @@ class Accounts(EffectReceiver):
     def check_for(
         self, client: Caller, *, at_exec: bool = False
     ) -> Callable[[Args], Definition | ReplyError]:
-        """Return what decides which commands a client may send."""
+        """Return what decides which commands a client may send. Only at EXEC does it write to ACL LOG.
+
+        Before that, a command may be checked several times. `note_refused` gets it once.
+        """
         check = self._table.check
         user = client.user
         if user.may_do_all:
@@ -253,11 +277,31 @@ class Accounts(EffectReceiver):
             denial = self.denial(user, definition, args)
             if denial is None:
                 return unreadable_error(user.name) if _needs_repair(user, definition) else definition
-            in_transaction = at_exec or client.transaction is not None
-            self._note(client, denial.reason, denial.object, client.user.name, in_transaction=in_transaction)
-            return refuse(definition, denial)
+            if at_exec:
+                self._note(client, _Event(denial.reason, MULTI, denial.object, user.name), "exec")
+            return refuse(user, denial, at_exec=at_exec)
 
         return check_access
+
+    def note_refused(self, client: Account, args: Args) -> None:
+        """Note a command that a client gets an error for, if the rules are the reason."""
+        definition = self._table.check(args)
+        if client.user.may_do_all or not client.authenticated or isinstance(definition, ReplyError):
+            return
+        denial = self.denial(client.user, definition, args)
+        if denial is not None:
+            context = TOP_LEVEL if client.transaction is None else MULTI
+            self._note(
+                client, _Event(denial.reason, context, denial.object, client.user.name), definition.full_name
+            )
+
+    def note_nested(self, client: Caller, outcomes: Iterable[Outcome]) -> None:
+        """Note what the rules have forbidden inside a client's scripts, RAFT.IF and RAFT.ONCE."""
+        for outcome in outcomes:
+            if isinstance(outcome, Observed):
+                for (reason, what, in_script), count in outcome.observations.denials.items():
+                    event = _Event(reason, SCRIPT if in_script else TOP_LEVEL, what, client.user.name)
+                    self._note(client, event, "", count)
 
     def note_denials(self, client: Caller, commands: Iterable[Args]) -> None:
         """Note those commands of a transaction that the rules forbid by now. They get an error."""
@@ -291,7 +335,7 @@ class Accounts(EffectReceiver):
             user = self.present(client.user.name)
             if user is client.user:
                 continue
-            client.user = user or User(client.user.name)  # A new one has no permissions.
+            client.user = user or User(client.user.name, compat=self.compat)  # It has no permissions.
             client.renew_check()
             if self._catching_up and client.authenticated and not self._could_log_in(client):
                 self._expel(client)
@@ -303,24 +347,23 @@ class Accounts(EffectReceiver):
         user = client.user
         return user.enabled and (user.without_password or self._early.get(client) in user.passwords)
 
-    def _note(
-        self, client: Caller, reason: str, what: bytes, user: bytes, *, in_transaction: bool = False
-    ) -> None:
-        """Add an entry to ACL LOG."""
-        now_ms = self._now_ms()
+    def _note(self, client: Caller, event: _Event, command: str, count: int = 1) -> None:
+        """Add an entry to ACL LOG. `command` is what the client has sent; "": its last command."""
+        self.denied[event.reason] += count
+        reason, context, what, user = event
         what, user = what[:LOGGED_BYTES_MAX], user[:LOGGED_BYTES_MAX]
-        context = "multi" if in_transaction else "toplevel"
+        now_ms, wall_ms = self._now_ms(), self._wall_ms()
         for entry in itertools.islice(self.log, MERGED_ENTRIES):
             same = (entry.reason, entry.context, entry.object, entry.user) == (reason, context, what, user)
             if same and now_ms - entry.updated_ms <= MERGED_MS:
-                entry.count += 1
-                entry.updated_ms, entry.client = now_ms, self._describe(client)
                 self.log.remove(entry)
-                self.log.appendleft(entry)
-                return
-        number = next(self._numbers)
-        described = self._describe(client)
-        self.log.appendleft(LogEntry(number, reason, context, what, user, now_ms, now_ms, described))
+                break
+        else:
+            entry = LogEntry(next(self._numbers), reason, context, what, user, wall_ms)
+        entry.count += count
+        entry.updated_ms, entry.updated_unix_ms = now_ms, wall_ms
+        entry.client = self._describe(client, command)
+        self.log.appendleft(entry)
         while len(self.log) > self._log_max():
             self.log.pop()
 
@@ -333,7 +376,10 @@ def _needs_repair(user: User, definition: Definition) -> bool:
 
 
 def still_allowed(
-    group: CommandGroup, replies: Sequence[Reply], check: Callable[[Args], Definition | ReplyError]
+    group: CommandGroup,
+    replies: Sequence[Reply],
+    check: Callable[[Args], Definition | ReplyError],
+    on_refused: Callable[[Args], None],
 ) -> list[Reply]:
     """Return replies to a group without those to reads that the rules forbid by now.
 
@@ -344,4 +390,5 @@ def still_allowed(
         refusal = None if args[0] == TRANSACTION else check(original(args))
         if isinstance(refusal, ReplyError) and position + number < len(allowed):
             allowed[position + number] = refusal
+            on_refused(original(args))
     return allowed

@@ -987,4 +987,4 @@ def _denial(blocked: BlockedClient) -> ReplyError | None:
     """Return an error if the ACL that this node knows forbids the command. The log checks writes itself."""
     user = blocked.client.user
     denial = None if user.may_do_all else user.denial(blocked.definition, blocked.args)
-    return None if denial is None else refuse(blocked.definition, denial)
+    return None if denial is None else refuse(user, denial)

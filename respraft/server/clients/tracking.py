@@ -21,7 +21,7 @@ from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS, PLACE_BITS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
-from respraft.engine.outcomes import KeysRead
+from respraft.engine.outcomes import Observed
 from respraft.engine.table import CommandTable
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
@@ -255,6 +255,9 @@ class TrackingTable(EffectReceiver):
             self._replies_late(client, None)
         elif tracking.missed:
             read = [key for _, args in group.reads for key in self._keys_read(args)]
+            for each in answer.replies:
+                if isinstance(each, Observed):
+                    read += each.observations.keys or ()
             if stale := [key for key in dict.fromkeys(read) if hash(key) in tracking.missed]:
                 self._replies_late(client, stale)
         if tracking.missed is None or tracking.missed:
@@ -272,8 +275,13 @@ class TrackingTable(EffectReceiver):
         chosen = int(caching)  # CLIENT CACHING concerns the first command.
         for place in range(chosen) if tracking.opt_in else range(chosen, len(commands)):
             args, seen = commands[place]
-            has_read = place < len(outcomes) and isinstance(outcomes[place], KeysRead)
-            self._remember(client.id, self._keys_read(args, script_has_read=has_read), revision + seen)
+            keys = self._keys_read(args, of_scripts=False)
+            outcome = outcomes[place] if place < len(outcomes) else None
+            if isinstance(outcome, Observed):
+                if outcome.observations.keys is None:
+                    self._replies_late(client, None)
+                keys += outcome.observations.keys or ()
+            self._remember(client.id, keys, revision + seen)
 
     def _remember(self, client_id: int, keys: Sequence[bytes], revision: int) -> None:
         for key in keys:
@@ -285,15 +293,16 @@ class TrackingTable(EffectReceiver):
             readers[client_id] = max(readers.get(client_id, 0), revision)
         self._forget_later(len(keys))
 
-    def _keys_read(self, args: Args, *, script_has_read: bool = True) -> list[bytes]:
-        """Return the keys that a command has read. A script in a transaction counts as having read."""
+    def _keys_read(self, args: Args, *, of_scripts: bool = True) -> list[bytes]:
+        """Return the keys that a command has read. `of_scripts`: also all keys that are given to scripts."""
         if args[0] == TRANSACTION:
-            return [key for each in decode_transaction(args).commands for key in self._keys_read(each)]
+            commands = decode_transaction(args).commands
+            return [key for each in commands for key in self._keys_read(each, of_scripts=of_scripts)]
         args = original(args)
         definition = self._table.check(args)
         if isinstance(definition, ReplyError):
             return []
-        reads = script_has_read if definition.flags & CALLS else definition.flags & READONLY
+        reads = of_scripts if definition.flags & CALLS else definition.flags & READONLY
         return keys_of(definition, args) if reads else []
 
     def limit(self, keys_max: int) -> None:

@@ -16,12 +16,12 @@ from respraft.engine.acl import (
     load_user,
     stored_form,
 )
-from respraft.engine.acl_users import DEFAULT
+from respraft.engine.acl_users import DEFAULT, explain
 from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
-from respraft.resp.replies import OK, Reply
+from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.storage.directory import new_file
@@ -86,7 +86,7 @@ def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
     """Return what changes the rules of a user on all nodes. Raise ReplyError if a rule is wrong."""
     user = server.accounts.present(name) or User(name)
     base = user.text()
-    stored_form(changed(load_user(name, base, compat=server.accounts.compat), rules, known_only=True))
+    stored_form(changed(load_user(name, base, compat=server.compat), rules, known_only=True))
     command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
     if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
         return _change(server, [b"ACL", b"DELUSER", name], command)
@@ -109,14 +109,14 @@ def getuser(server: ServerView, _client: ClientView, args: Args) -> Reply:
         return None
     root, *others = [selector.describe() for selector in user.selectors]
     passwords = [password.encode() for password in user.passwords]
-    flags = [flag.encode() for flag in user.flags()]
-    return {b"flags": flags, b"passwords": passwords, **root, b"selectors": others}
+    flags = [flag.encode() for flag in user.flags(_payloads(server))]
+    return {b"flags": SetReply(flags), b"passwords": passwords, **root, b"selectors": others}
 
 
 @command("ACL|LIST", arity=2, flags=_FLAGS)
 def list_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the rules of all users."""
-    return [_line(user) for user in server.accounts.all()]
+    return [_line(user, _payloads(server)) for user in server.accounts.all()]
 
 
 @command("ACL|USERS", arity=2, flags=_FLAGS)
@@ -132,7 +132,7 @@ def whoami(_server: ServerView, client: ClientView, _args: Args) -> Reply:
 
 
 @command("ACL|CAT", arity=-2, flags=NO_SCRIPT | LOADING | STALE)
-def cat(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+def cat(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Return all categories, or the commands of one."""
     if len(args) > 3:
         raise wrong_subcommand("ACL", args[1])
@@ -141,7 +141,7 @@ def cat(_server: ServerView, _client: ClientView, args: Args) -> Reply:
     category = args[2].decode("latin-1").lower()
     if category not in CATEGORIES:
         raise ReplyError("ERR", f"Unknown category '{quoted(args[2])}'")
-    return [name.encode() for name, found in all_categories().items() if category in found]
+    return [name.encode() for name, found in all_categories(server.compat).items() if category in found]
 
 
 @command("ACL|GENPASS", arity=-2, flags=NO_SCRIPT | LOADING | STALE)
@@ -181,14 +181,12 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
         definition, denial = inner, user.denial(inner, tried)
     if denial is None:
         return OK
-    what = "run" if denial.reason == "command" else "access"
-    text = f"This user has no permissions to {what} the '{quoted(denial.object)}' {denial.reason}"
-    return text.encode()
+    return explain(user, denial).encode("utf-8", "surrogateescape")
 
 
 @command("ACL|LOG", arity=-2, flags=_FLAGS, differs=True)
 def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """List the denials of this node, except those inside a script, RAFT.IF or RAFT.ONCE."""
+    """List what the clients of this node were denied."""
     if len(args) > 3:
         raise wrong_subcommand("ACL", args[1])
     entries = server.accounts.log
@@ -196,7 +194,7 @@ def log(server: ServerView, _client: ClientView, args: Args) -> Reply:
         entries.clear()
         return OK
     count = max(0, parse_int64(args[2])) if len(args) > 2 else LOG_SHOWN
-    return [_entry(entry, server.now_ms) for entry in list(entries)[:count]]
+    return [_entry(server, entry) for entry in list(entries)[:count]]
 
 
 @command("ACL|SAVE", arity=2, flags=_FLAGS, differs=True)
@@ -233,7 +231,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
     except OSError as error:
         raise ReplyError("ERR", f"cannot read {path}: {error.strerror}") from None
     found: dict[bytes, bytes] = {}
-    compat = server.accounts.compat.for_acl_file()
+    compat = server.compat.for_acl_file()
     for number, line in enumerate(lines, 1):
         words = line.split()
         if not words or words[0].startswith(b"#"):
@@ -251,9 +249,9 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
 
 
 @command("ACL|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("ACL", _HELP)
+    return help_reply("ACL", _HELP, server.compat)
 
 
 def _change(server: ServerView, *commands: Args) -> Ask:
@@ -261,8 +259,13 @@ def _change(server: ServerView, *commands: Args) -> Ask:
     return Ask(lambda replies: server.replica_waits.wait_for_all(replies[-1]), writes=commands)
 
 
-def _line(user: User) -> bytes:
-    return b"user %b %b" % (user.name, user.text())
+def _line(user: User, payloads: str = "") -> bytes:
+    return b" ".join([b"user", user.name, *user.rules(payloads)])
+
+
+def _payloads(server: ServerView) -> str:
+    """Return the flag about RESTORE that Redis shows for a user who was given none."""
+    return "sanitize-payload" if server.compat.redis_7_4 else ""
 
 
 def _without_password(rule: bytes) -> bytes:
@@ -272,16 +275,21 @@ def _without_password(rule: bytes) -> bytes:
     return rule if sign is None else (sign + hash_of(rule[1:])).encode()
 
 
-def _entry(entry: LogEntry, now_ms: float) -> dict[bytes, Any]:
-    return {
+def _entry(server: ServerView, entry: LogEntry) -> dict[bytes, Any]:
+    fields: dict[bytes, Any] = {
         b"count": entry.count,
         b"reason": entry.reason.encode(),
         b"context": entry.context.encode(),
         b"object": entry.object,
         b"username": entry.user,
-        b"age-seconds": (now_ms - entry.updated_ms) / 1000,
+        b"age-seconds": round(server.now_ms - entry.updated_ms) / 1000,
         b"client-info": entry.client.rstrip(),
     }
+    if server.compat.redis_7_4:
+        fields[b"entry-id"] = entry.number
+        fields[b"timestamp-created"] = entry.created_unix_ms
+        fields[b"timestamp-last-updated"] = entry.updated_unix_ms
+    return fields
 
 
 def _file(server: ServerView) -> Path:

@@ -57,14 +57,16 @@ _HELP: Final = (
     "      Kill connections made from the specified address",
     "    * LADDR <ip:port>",
     "      Kill connections made to specified local address",
-    "    * ID <client-id>",
-    "      Kill connections by client id.",
     "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
     "      Kill connections by type.",
     "    * USER <username>",
     "      Kill connections authenticated by <username>.",
     "    * SKIPME (YES|NO)",
     "      Skip killing current connection (default: yes).",
+    "    * ID <client-id>",
+    "      Kill connections by client id.",
+    "    * MAXAGE <maxage>",
+    "      Kill connections that were opened more than <maxage> seconds ago.",
     "LIST [options ...]",
     "    Return information about client connections. Options:",
     "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
@@ -124,9 +126,9 @@ def setinfo(_server: ServerView, client: ClientView, args: Args) -> Reply:
     """Store the name or the version of the client's library, for CLIENT LIST."""
     option = args[2].lower()
     if option == b"lib-name":
-        client.lib_name = check_printable(args[3], "lib-name")
+        client.lib_name = check_printable(args[3], quoted(args[2]))
     elif option == b"lib-ver":
-        client.lib_version = check_printable(args[3], "lib-ver")
+        client.lib_version = check_printable(args[3], quoted(args[2]))
     else:
         raise ReplyError("ERR", f"Unrecognized option '{quoted(args[2])}'")
     return OK
@@ -186,9 +188,9 @@ def reply(_server: ServerView, client: ClientView, args: Args) -> Reply | NoRepl
 
 
 @command("CLIENT|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("CLIENT", _HELP)
+    return help_reply("CLIENT", _HELP, server.compat)
 
 
 def check_printable(arg: bytes, what: str) -> bytes:
@@ -238,7 +240,7 @@ def list_(server: ServerView, client: ClientView, args: Args) -> LocalReply:
 
 @command("CLIENT|KILL", arity=-3, flags=ADMIN | _FLAGS, differs=True)
 def kill(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-    """Close connections on all nodes. The filter `MAXAGE seconds` of Redis 7.4 works too."""
+    """Close connections on all nodes."""
     filters = _kill_filters(server, client, args)
     killed = _kill_all(server, client, filters)
 
@@ -409,14 +411,13 @@ def _flags(server: ServerView, client: ClientView) -> str:
     return "".join([flag for flag, is_set in flags.items() if is_set]) or "N"
 
 
-def describe(server: ServerView, client: ClientView) -> bytes:
-    """Return a connection's line of CLIENT LIST."""
-    return _line(server, client, _command_name(server, client))
+def describe(server: ServerView, client: ClientView, command_name: str = "") -> bytes:
+    """Return a connection's line of CLIENT LIST, by default with its last command."""
+    return _line(server, client, command_name or _command_name(server, client))
 
 
 def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
-    """Return one line of CLIENT LIST: the fields of Redis 7.0 in their order, then those of newer
-    versions."""
+    """Return one line of CLIENT LIST: the fields of Redis 7.4 in their order, then `tot-cmds`."""
     subscriptions, transaction = server.subscriptions, client.transaction
     fields: dict[str, str | int] = {
         "id": client.id,
@@ -432,6 +433,7 @@ def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
         "psub": len(subscriptions.patterns.of(client)),
         "ssub": len(subscriptions.shard_channels.of(client)),
         "multi": -1 if transaction is None else transaction.count,
+        **({"watch": len(client.watch.revisions)} if server.compat.redis_7_4 else {}),
         "qbuf": client.query_bytes,
         "qbuf-free": 0,
         "argv-mem": 0,
@@ -562,6 +564,8 @@ def _parse_tracking(server: ServerView, args: Args) -> Tracking:
         option = args[at].upper()
         at += 1
         if option == b"REDIRECT" and at < len(args):
+            if wanted.redirect:
+                raise ReplyError("ERR", "A client can only redirect to a single other client")
             wanted.redirect = parse_int64(args[at])
             if wanted.redirect not in [each.id for each in server.clients]:
                 raise ReplyError("ERR", "The client ID you want redirect to does not exist")

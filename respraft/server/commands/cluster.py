@@ -207,9 +207,9 @@ def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CLUSTER|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("CLUSTER", _HELP)
+    return help_reply("CLUSTER", _HELP, server.compat)
 
 
 def _leader_first(status: NodeStatus) -> list[MemberStatus]:

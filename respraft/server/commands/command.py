@@ -3,10 +3,11 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from respraft.compat import Compat
 from respraft.engine.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
 from respraft.engine.documentation import categories, command_docs, command_info, help_reply
 from respraft.engine.glob import compile_glob
-from respraft.engine.key_specs import KeyUse, key_uses
+from respraft.engine.key_specs import KeyUse, has_counted_keys, key_uses
 from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply, SimpleString
@@ -37,7 +38,7 @@ _HELP: Final = (
 @command("COMMAND", arity=-1, flags=LOADING | STALE)
 def command_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Describe all commands."""
-    return [command_info(definition) for definition in server.table.commands]
+    return [command_info(definition, server.compat) for definition in server.table.commands]
 
 
 @command("COMMAND|COUNT", arity=2, flags=LOADING | STALE)
@@ -50,9 +51,11 @@ def count(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
 def info(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Describe some commands, or all. The reply has nil for an unknown command."""
     if len(args) == 2:
-        return [command_info(definition) for definition in server.table.commands]
+        return [command_info(definition, server.compat) for definition in server.table.commands]
     definitions = [server.table.named(name) for name in args[2:]]
-    return [None if definition is None else command_info(definition) for definition in definitions]
+    return [
+        None if definition is None else command_info(definition, server.compat) for definition in definitions
+    ]
 
 
 @command("COMMAND|DOCS", arity=-2, flags=LOADING | STALE)
@@ -69,7 +72,7 @@ def docs(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
 @command("COMMAND|LIST", arity=-2, flags=LOADING | STALE)
 def list_(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the names of the commands, subcommands included, that pass the filter."""
-    matches = _filter(args)
+    matches = _filter(args, server.compat)
     return [
         definition.full_name.encode("ascii")
         for definition in _with_subcommands(server.table)
@@ -77,22 +80,22 @@ def list_(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     ]
 
 
-@command("COMMAND|GETKEYS", arity=-4, flags=LOADING | STALE)
+@command("COMMAND|GETKEYS", arity=-3, flags=LOADING | STALE, level=3, earlier_arity=-4)
 def getkeys(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the keys among the arguments of a command."""
     return [use.key for use in _uses(server.table, args[2:])]
 
 
-@command("COMMAND|GETKEYSANDFLAGS", arity=-4, flags=LOADING | STALE)
+@command("COMMAND|GETKEYSANDFLAGS", arity=-3, flags=LOADING | STALE, level=3, earlier_arity=-4)
 def getkeysandflags(server: ServerView, _client: ClientView, args: list[bytes]) -> Reply:
     """Return the keys among the arguments of a command, and what the command does with each of them."""
     return [[use.key, SetReply(list(map(SimpleString, use.flags)))] for use in _uses(server.table, args[2:])]
 
 
 @command("COMMAND|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Explain the subcommands."""
-    return help_reply("COMMAND", _HELP)
+    return help_reply("COMMAND", _HELP, server.compat)
 
 
 def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
@@ -104,7 +107,7 @@ def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
         raise ReplyError("ERR", "The command has no key arguments")
     if not definition.args_min <= len(args) <= definition.args_max:
         raise ReplyError("ERR", "Invalid number of arguments specified for command")
-    if keys_of(definition, args):
+    if keys_of(definition, args) and has_counted_keys(definition, args):
         return key_uses(definition, args)
     if definition.flags & NO_MANDATORY_KEYS:
         return []
@@ -124,7 +127,7 @@ def _with_subcommands(table: CommandTable) -> Iterator[Definition]:
         yield from definition.subcommands.values()
 
 
-def _filter(args: list[bytes]) -> Callable[[Definition], bool]:
+def _filter(args: list[bytes], compat: Compat) -> Callable[[Definition], bool]:
     if len(args) == 2:
         return lambda _definition: True
     if len(args) != 5 or args[2].lower() != b"filterby":
@@ -133,7 +136,7 @@ def _filter(args: list[bytes]) -> Callable[[Definition], bool]:
     if kind == b"module":
         return lambda _definition: False  # There are no modules.
     if kind == b"aclcat":
-        return lambda definition: value.decode("latin-1") in categories(definition)
+        return lambda definition: value.decode("latin-1") in categories(definition, compat)
     if kind == b"pattern":
         matches = compile_glob(value)
         return lambda definition: matches(definition.full_name.encode("ascii"))

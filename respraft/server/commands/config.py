@@ -117,9 +117,9 @@ def resetstat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("CONFIG|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("CONFIG", _HELP)
+    return help_reply("CONFIG", _HELP, server.compat)
 
 
 def _compat(server: ServerView) -> Compat:

@@ -54,25 +54,28 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     """Choose the protocol, log in and set the name. The mode is `standalone`; the role is as in ROLE."""
     protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
     name = client.name
-    user, authenticated = client.user, client.authenticated
+    user = client.user
+    logins: list[Args] = []
     at = 2
     while at < len(args):
         option = args[at].lower()
         if option == b"auth" and at + 2 < len(args):
-            user = server.accounts.log_in(client, args[at + 1], args[at + 2], command=args[0])
-            authenticated = True
+            logins.append(args[at + 1 : at + 3])
             at += 3
             continue
         if option != b"setname" or at + 1 == len(args):
             raise ReplyError("ERR", f"Syntax error in HELLO option '{quoted(args[at])}'")
         name = check_printable(args[at + 1], "Client names")
         at += 2
-    if not authenticated:
+    is_7_4 = server.compat.redis_7_4
+    for user_name, password in logins[-1:] if is_7_4 else logins:
+        user = server.accounts.log_in(client, user_name, password, command=args[0])
+    if not (client.authenticated or logins):
         raise ReplyError(
             "NOAUTH",
-            "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> "
-            "<pass> option can be used to authenticate the client and select the RESP protocol version at "
-            "the same time",
+            "HELLO must be called with the client already authenticated, otherwise the HELLO "
+            f"{'<proto> ' if is_7_4 else ''}AUTH <user> <pass> option can be used to authenticate the client "
+            "and select the RESP protocol version at the same time",
         )
     client.user = user
     client.authenticated = True

@@ -28,11 +28,11 @@ _PICTURE: Final = """\
 
 
 @command("DEBUG", arity=-2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)
-def debug(_server: ServerView, _client: ClientView, args: Args) -> Reply:
+def debug(server: ServerView, _client: ClientView, args: Args) -> Reply:
     """Reply to `DEBUG ERROR text` with that error. Refuse all other subcommands but HELP."""
     subcommand = args[1].upper()
     if subcommand == b"HELP":
-        return help_reply("DEBUG", _HELP)
+        return help_reply("DEBUG", _HELP, server.compat)
     if subcommand == b"ERROR" and len(args) == 3:
         code, _, text = " ".join(args[2].decode("utf-8", "surrogateescape").split()).partition(" ")
         return ReplyError(code, text)
@@ -57,6 +57,6 @@ def list_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("MODULE|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("MODULE", _MODULE_HELP)
+    return help_reply("MODULE", _MODULE_HELP, server.compat)

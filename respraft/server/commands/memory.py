@@ -87,6 +87,6 @@ def stats(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("MEMORY|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("MEMORY", _HELP)
+    return help_reply("MEMORY", _HELP, server.compat)

@@ -111,9 +111,9 @@ def numpat(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @command("PUBSUB|HELP", arity=2, flags=LOADING | STALE)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("PUBSUB", _HELP)
+    return help_reply("PUBSUB", _HELP, server.compat)
 
 
 def _ping(_server: ServerView, _client: ClientView, args: Args) -> Reply:

@@ -380,9 +380,9 @@ def snapshot(server: ServerView, _client: ClientView, args: list[bytes]) -> Repl
 
 
 @raft_command("HELP", complexity="O(1)")
-def help_(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
     """Explain the subcommands."""
-    return help_reply("RAFT", _HELP)
+    return help_reply("RAFT", _HELP, server.compat)
 
 
 def _snapshot(each: SnapshotStatus) -> dict[bytes, Any]:

@@ -156,9 +156,9 @@ def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 
 
 @_sentinel("HELP", 2)
-def help_(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("SENTINEL", _HELP)
+    return help_reply("SENTINEL", _HELP, server.compat)
 
 
 def names_of(status: NodeStatus) -> list[bytes]:

@@ -76,9 +76,9 @@ def slowlog_reset(server: ServerView, _client: ClientView, _args: Args) -> Reply
 
 
 @command("SLOWLOG|HELP", arity=2, flags=LOADING | STALE)
-def slowlog_help(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def slowlog_help(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("SLOWLOG", _SLOWLOG_HELP)
+    return help_reply("SLOWLOG", _SLOWLOG_HELP, server.compat)
 
 
 @command("LATENCY|LATEST", arity=2, flags=_FLAGS | NO_SCRIPT, differs=True)
@@ -151,9 +151,9 @@ def histogram(server: ServerView, _client: ClientView, args: Args) -> Reply:
 
 
 @command("LATENCY|HELP", arity=2, flags=LOADING | STALE)
-def latency_help(_server: ServerView, _client: ClientView, _args: Args) -> Reply:
+def latency_help(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("LATENCY", _LATENCY_HELP)
+    return help_reply("LATENCY", _LATENCY_HELP, server.compat)
 
 
 def _histogram(usage: Usage) -> dict[bytes, Any]:

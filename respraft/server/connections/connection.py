@@ -146,6 +146,8 @@ class ClientConnection(ClientSocket):
     def renew_check(self) -> None:
         """Decide again which commands the client may send."""
         self._queue.check, self._queue.checks_each = self._check(), self._server.pause.active
+        if not self.user.may_do_all:
+            self._queue.on_refused = partial(self._server.accounts.note_refused, self)
 
     def _check(self) -> Callable[[Command], Definition | ReplyError]:
         """Return what decides which commands the client may send now."""
@@ -435,6 +437,8 @@ class ClientConnection(ClientSocket):
             self.run_again(outcomes[0].command)
             return
         replies = replies_of(outcomes)
+        if replies is not outcomes:
+            self._server.accounts.note_nested(self, outcomes)
         error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
         if answer.unrun and ask is None:  # These reads did not fit into the turn. Submit them again.
             self.commands_total -= self._queue.put_back(answer.unrun, len(replies))
@@ -446,7 +450,7 @@ class ClientConnection(ClientSocket):
         elif error is not None:
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
         elif self.user is not self._asked_as and group is not None:
-            data = self._encode(still_allowed(group, replies, self._queue.check))
+            data = self._encode(still_allowed(group, replies, self._queue.check, self._queue.on_refused))
         elif replies and replies[0] is _ABANDONED:
             self._queue.clear()
             data = b""

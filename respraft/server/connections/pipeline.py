@@ -138,6 +138,8 @@ class RequestQueue:
         self.check: Callable[[Command], Definition | ReplyError] = table.check
         """Returns the definition of a command, or the error that refuses it. `Gate.check` until the client
         has logged in."""
+        self.on_refused: Callable[[Command], None] = lambda _args: None
+        """Gets each command that is answered with the error of `check`."""
         self.checks_each = False
         """`check` may differ for commands of the same name: during a pause, only some scripts wait."""
         self.waits = False
@@ -353,6 +355,7 @@ class RequestQueue:
         return group, position - start
 
     def _count_rejected(self, args: Command) -> None:
+        self.on_refused(args)
         definition = self._table.lookup(args[0])
         if definition is not None and definition.subcommands and len(args) > 1:
             definition = definition.subcommands.get(args[1].upper())

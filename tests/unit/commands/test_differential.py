@@ -1,8 +1,8 @@
 """The same commands on a real Redis 7.4 and on our state machine give the same replies and keyspace
 notifications. At feature level 2, they give those of Redis 7.0.
 
-Three kinds of proof: scripts (`differential/`) that go through each command's options and errors by hand;
-sequences that hypothesis makes up, always the same ones; and COMMAND INFO and COMMAND DOCS.
+Two kinds of proof: scripts (`differential/`) that go through each command's options and errors by hand,
+and sequences that hypothesis makes up, always the same ones.
 
 What Redis 7.0 lacks is compared with a server that has it. Those scripts are in a directory that has the
 name of the server's program, such as `differential/redis-server-8.8/`.
@@ -25,7 +25,6 @@ from hypothesis import strategies as st
 from respraft.commands.registry import KEYSPACE_COMMANDS
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.definition import Definition, Kind
-from respraft.engine.documentation import command_docs, command_info
 from respraft.engine.effects import DATABASE_CHANGED
 from respraft.engine.table import CommandTable
 from respraft.keyspace.lists import spend_nothing
@@ -36,7 +35,6 @@ from respraft.rdb.values import Kind as ValueKind
 from respraft.rdb.values import decode_value
 from respraft.replica.state_machine import InWorker
 from respraft.resp.replies import RESP2, RESP3, encode
-from respraft.server.commands.table import COMMANDS
 from tests.support.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.lines.families import FAMILIES
@@ -123,12 +121,6 @@ DATA_COMMANDS: Final = [
     for command in CommandTable(KEYSPACE_COMMANDS).commands
     if command.kind is not Kind.ANYWHERE
     and (is_in_redis_7_0(command) or re.fullmatch(rb"Z(REV)?RANK|H.*(EXPIRE|TTL|PERSIST).*", command.name))
-]
-DOCUMENTED_BY_REDIS: Final = [
-    definition
-    for command in COMMANDS.commands
-    for definition in (command, *command.subcommands.values())
-    if not definition.subcommands and is_in_redis_7_0(definition)
 ]
 
 
@@ -286,20 +278,6 @@ def test_every_number_of_arguments_gets_the_reply_of_redis(redis: RedisServer, s
     """Whatever the number of arguments, the reply is the same, mostly that it is the wrong number."""
     for count in range(8):
         compare(redis, [[spec.name, *[b"1"] * count]])
-
-
-@pytest.mark.parametrize("protocol", [RESP2, RESP3])
-@pytest.mark.requires_tool(FROZEN)
-def test_command_info_and_docs_equal_those_of_redis(frozen: RedisServer, protocol: int) -> None:
-    redis = frozen
-    redis.run([b"HELLO", b"%d" % protocol])
-    for definition in DOCUMENTED_BY_REDIS:
-        name = definition.full_name.encode()
-        info = encode([command_info(definition)], protocol)
-        assert info == redis.run([b"COMMAND", b"INFO", name])
-        docs = encode({name: command_docs(definition)}, protocol)
-        assert docs == redis.run([b"COMMAND", b"DOCS", name])
-    redis.run([b"HELLO", b"2"])
 
 
 def compare(

@@ -10,7 +10,7 @@ from respraft import compat
 from respraft.engine.acl import CATEGORIES, User, changed, load_user, stored_form
 from respraft.engine.definition import Definition
 from respraft.server.commands.table import COMMANDS
-from tests.unit.commands.redis_server import RedisServer, reference
+from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 
 NAMES: Final = (
     *("get", "set", "keys", "flushall", "select"),
@@ -21,13 +21,14 @@ KEY_RULES: Final = ("~a", "%R~a", "%W~a", "%RW~b*", "~b?")
 LINES: Final = (
     *("GET a", "GET b", "SET a 1", "SET b1 1", "SET a 1 GET", "COPY a b1", "KEYS *", "FLUSHALL"),
     *("SELECT 0", "SELECT 1", "CLIENT ID", "CLIENT LIST", "CONFIG GET x", "SORT a STORE b1"),
-    *("SINTERSTORE a b b1", "BITFIELD a GET u8 0", "XREAD STREAMS a b 0 0"),
+    *("SINTERSTORE a b b1", "BITFIELD a GET u8 0", "XREAD STREAMS a b 0 0", "WAIT 0 0"),
 )
 
 
 @pytest.fixture(scope="module")
 def redis() -> Iterator[RedisServer]:
-    with reference() as server:
+    with reference(REFERENCE) as server:
+        server.run([b"CONFIG", b"SET", b"loglevel", b"nothing"])  # It warns of each first argument.
         yield server
 
 
@@ -47,7 +48,7 @@ def made_up_rules(rng: Random) -> list[bytes]:
     return [rule.encode() for rule in (*rules, *keys)]
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 @pytest.mark.parametrize("seed", range(4))
 def test_made_up_rules_allow_what_redis_allows(redis: RedisServer, seed: int) -> None:
     rng = Random(seed)
@@ -56,6 +57,9 @@ def test_made_up_rules_allow_what_redis_allows(redis: RedisServer, seed: int) ->
         redis.run([b"ACL", b"DELUSER", b"x"])
         assert redis.run([b"ACL", b"SETUSER", b"x", *rules]) == b"+OK\r\n", rules
         user = changed(User(b"x"), rules, known_only=True)
+        assert b"\r\n%b\r\n" % user.selectors[0].describe()[b"commands"] in redis.run(
+            [b"ACL", b"GETUSER", b"x"]
+        )
         for line in LINES:
             theirs = redis.run([b"ACL", b"DRYRUN", b"x", *line.encode().split()])
             assert is_allowed(user, line) == (theirs == b"+OK\r\n"), (rules, line, theirs)

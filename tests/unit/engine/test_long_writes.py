@@ -11,7 +11,7 @@ from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import KEY_READS, LIST_EVENT, MESSAGE, SHARD_MESSAGE, STRING_EVENT
 from respraft.engine.long_commands import SHOWN_CALLS_MAX, Code, code_in, error_of
 from respraft.engine.multi import encode_transaction
-from respraft.engine.outcomes import KeysRead
+from respraft.engine.outcomes import Observed
 from respraft.engine.packed_effects import PACK_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.keyspace import EVICTED_AT_ONCE, Keyspace
@@ -97,7 +97,9 @@ def test_the_reply_says_that_keys_were_read_only_while_clients_track(machine: Ke
     command = script("return redis.call('EXISTS', 'k')")
     assert keep(machine, command).reply == 0
     machine.want_effects(KEY_READS)
-    assert keep(machine, command).reply == KeysRead(0)
+    outcome = keep(machine, command).reply
+    assert isinstance(outcome, Observed)
+    assert (outcome.reply, outcome.observations.keys) == (0, {b"k": None})
 
 
 def test_the_first_try_leaves_no_trace(machine: KeyspaceMachine, caplog: pytest.LogCaptureFixture) -> None:

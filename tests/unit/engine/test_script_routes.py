@@ -14,7 +14,7 @@ from tests.unit.engine.test_multi import NOON, Session
 
 SAMPLE = "if math.random(10) == 10 then redis.call('INCR', 'sampled') end"
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() %s end)"
-DENIED = "The user executing the script can't run this command or subcommand"
+DENIED = "ACL failure in script: User tenant has no permissions to run the '%s' command"
 
 
 @pytest.fixture
@@ -131,7 +131,8 @@ def test_acl_rules_hold_for_select_and_time(
 ) -> None:
     body = f"return {{redis.acl_check_cmd({words}), redis.pcall({words}).err or 'done'}}"
     reply = _as_tenant(session, rules, *_command(session, route, body))
-    assert reply == ([1, b"done"] if is_allowed else [None, b"ERR " + DENIED.encode()])
+    name = words.split("'")[1].lower()
+    assert reply == ([1, b"done"] if is_allowed else [None, f"ERR {DENIED % name}".encode()])
 
 
 @pytest.mark.parametrize(

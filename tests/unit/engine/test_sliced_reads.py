@@ -12,7 +12,8 @@ from respraft.engine.budget import ENTRY_READ_BYTES_MAX
 from respraft.engine.costs import READ_ELEMENT_BYTES
 from respraft.engine.effects import KEY_READS
 from respraft.engine.multi import encode_transaction
-from respraft.engine.outcomes import KeysRead
+from respraft.engine.observations import Observations
+from respraft.engine.outcomes import Observed
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, InWorker
@@ -163,16 +164,18 @@ def test_a_long_read_ends_although_other_clients_send_the_same_command(machine: 
     assert encode_all(last, RESP3) == encode(NUMBERS, RESP3)
 
 
-def test_the_outcome_of_a_script_says_on_request_whether_it_has_read_keys(machine: KeyspaceMachine) -> None:
+def test_the_outcome_of_a_script_says_on_request_which_keys_it_has_read(machine: KeyspaceMachine) -> None:
     """Client-side caching asks this."""
     reader = [b"EVAL", b"return redis.call('LLEN', KEYS[1])", b"1", b"list"]
     commands = [*[reader] * UNIFORM_MIN, [b"EVAL", b"return 7", b"1", b"list"]]
     assert machine.apply(2, NOON, commands, [], []) == [*[1000] * UNIFORM_MIN, 7]
     checksum = machine.checksum([1000], 0)
     machine.want_effects(KEY_READS)
-    expected = [*[KeysRead(1000)] * UNIFORM_MIN, 7]
+    read = Observations()
+    read.read([b"list"])
+    expected = [*[Observed(1000, read)] * UNIFORM_MIN, 7]
     assert machine.apply(3, NOON, commands, [], [(0, 0, args) for args in commands]) == expected * 2
-    assert machine.checksum([KeysRead(1000)], 0) == checksum
+    assert machine.checksum([Observed(1000, read)], 0) == checksum
     machine.commit({})
     assert turn(machine, commands) == expected
 

@@ -5,9 +5,10 @@ from typing import Final
 import pytest
 
 from respraft.commands.registry import lookup
+from respraft.compat import at_level
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
-from respraft.engine.documentation import published
+from respraft.engine.documentation import published, published_at
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError
@@ -28,11 +29,11 @@ def test_a_definition_is_what_redis_publishes(definition: Definition) -> None:
     if definition.documentation is not None or definition.name in (b"RAFT", b"RAFT.IMPORT", b"SENTINEL"):
         assert definition.full_name not in published()
         return
-    facts = published()[definition.full_name]
-    theirs = (facts["arity"], set(facts["flags"]), tuple(facts["keys"]))
+    facts, earlier = published()[definition.full_name], published_at(at_level(2))[definition.full_name]
     flags = {name for flag, name in FLAG_NAMES.items() if definition.flags & flag}
-    ours = (definition.earlier_arity or definition.arity, flags, tuple(definition.keys))
-    assert ours == theirs
+    assert flags in (set(facts["flags"]), set(earlier["flags"]))
+    assert (definition.arity, list(definition.keys)) == (facts["arity"], facts["keys"])
+    assert (definition.earlier_arity or definition.arity) == earlier["arity"]
 
 
 def test_each_command_of_redis_exists_or_is_refused_with_a_reason() -> None:

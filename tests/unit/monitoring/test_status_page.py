@@ -128,7 +128,8 @@ def visitors(
     accounts.follow(
         lambda: keyspace.machine.users,
         effects,
-        describe=lambda _client: b"",
+        describe=lambda _client, _command: b"",
+        wall_ms=int,
         keeps_channels=lambda _client: True,
         has_caught_up=lambda: True,
         expel=ignore,

@@ -2,22 +2,20 @@
 
 import asyncio
 import gc
-import tempfile
 import tracemalloc
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 from typing import cast
 
 import pytest
 
 from respraft.config import Config
+from respraft.engine.observations import LOGGED_BYTES_MAX
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.server.clients.auth import LOGGED_BYTES_MAX
 from respraft.server.clients.gate import (
     COMMANDS_MAX,
     DENIED_COMMANDS_MAX,
@@ -27,7 +25,7 @@ from respraft.server.clients.gate import (
 from respraft.server.connections.connection import NAME_BYTES_MAX
 from respraft.server.connections.registry import ConnectionRegistry
 from tests.unit.commands.keyspace import Keyspace
-from tests.unit.commands.redis_server import RedisServer
+from tests.unit.commands.redis_server import REFERENCE, reference
 from tests.unit.server.commands.fakes import CONFIG, FakeServer, ignore
 
 NOAUTH = b"-NOAUTH Authentication required.\r\n"
@@ -132,6 +130,8 @@ HELLO 3 foo
 HELLO 3 SETNAME a
 HELLO 3 AUTH default wrong
 HELLO 3 AUTH bob pa55
+HELLO 3 AUTH default pa55 AUTH default wrong
+HELLO 3 AUTH default wrong foo
 GET
 GET a
 PING
@@ -156,11 +156,11 @@ ECHO a
 """
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 def test_replies_about_passwords_are_those_of_redis() -> None:
     def scenario(server: Server) -> None:
         client = Client(server)
-        with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as redis:
+        with reference(REFERENCE) as redis:
             redis.run([b"CONFIG", b"SET", b"requirepass", b"pa55"])
             redis.run([b"RESET"])
             for line in LINES_ABOUT_PASSWORDS.split("\n")[1:-1]:
@@ -319,7 +319,8 @@ def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
         server.accounts.follow(
             lambda: machine.users,
             server.effects,
-            describe=lambda _client: b"",
+            describe=lambda _client, _command: b"",
+            wall_ms=int,
             keeps_channels=bool,
             has_caught_up=lambda: True,
             expel=ignore,

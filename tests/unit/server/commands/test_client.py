@@ -33,8 +33,8 @@ def test_a_name_that_would_break_client_list_is_refused(word: bytes) -> None:
     server = FakeServer()
     refusal = "cannot contain spaces, newlines or special characters."
     assert str(server.run_words([b"CLIENT", b"SETNAME", word])) == f"ERR Client names {refusal}"
-    assert str(server.run_words([b"CLIENT", b"SETINFO", b"LIB-NAME", word])) == f"ERR lib-name {refusal}"
-    assert str(server.run_words([b"CLIENT", b"SETINFO", b"LIB-VER", word])) == f"ERR lib-ver {refusal}"
+    assert str(server.run_words([b"CLIENT", b"SETINFO", b"LIB-NAME", word])) == f"ERR LIB-NAME {refusal}"
+    assert str(server.run_words([b"CLIENT", b"SETINFO", b"LIB-VER", word])) == f"ERR LIB-VER {refusal}"
     assert server.caller.name == server.caller.lib_name == server.caller.lib_version == b""
 
 
@@ -70,8 +70,9 @@ def test_info_is_a_line_in_the_form_of_redis() -> None:
     assert reply == Verbatim(
         "txt",
         b"id=1 addr=127.0.0.1:50001 laddr=127.0.0.1:7001 fd=-1 name=bob age=60 idle=0 flags=N db=3 sub=0 "
-        b"psub=0 ssub=0 multi=-1 qbuf=10 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=20 "
-        b"tot-mem=30 events=r cmd=client|info user=default redir=-1 resp=3 lib-name= lib-ver= tot-cmds=5\n",
+        b"psub=0 ssub=0 multi=-1 watch=0 qbuf=10 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 "
+        b"omem=20 tot-mem=30 events=r cmd=client|info user=default redir=-1 resp=3 lib-name= lib-ver= "
+        b"tot-cmds=5\n",
     )
 
 

@@ -26,7 +26,7 @@ from tests.unit.server.commands.fakes import FakeServer
         (b"CONFIG SET dir", "ERR wrong number of arguments for 'config|set' command"),
         (b"COMMAND FOO", "ERR unknown subcommand 'FOO'. Try COMMAND HELP."),
         (b"COMMAND COUNT x", "ERR wrong number of arguments for 'command|count' command"),
-        (b"COMMAND GETKEYS get", "ERR wrong number of arguments for 'command|getkeys' command"),
+        (b"COMMAND GETKEYS", "ERR wrong number of arguments for 'command|getkeys' command"),
         (b"RAFT", "ERR wrong number of arguments for 'raft' command"),
         (b"RAFT FOO", "ERR unknown subcommand 'FOO'. Try RAFT HELP."),
         (b"RAFT STATUS x", "ERR wrong number of arguments for 'raft|status' command"),
@@ -45,4 +45,4 @@ def test_help_names_every_subcommand(container: bytes) -> None:
     named = {line.split()[0] for line in lines[2:] if not line.startswith(b" ")}
     assert named - {b"(no"} == set(command.subcommands)
     assert lines[1] == container + b" <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"
-    assert lines[-1].rstrip() == b"    Prints this help."
+    assert lines[-1].rstrip() == b"    Print this help."

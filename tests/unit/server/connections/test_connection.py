@@ -245,7 +245,7 @@ def test_a_read_is_refused_if_the_rules_change_before_its_answer(peer: Peer) -> 
     peer.connection.user = User(b"alice")  # Without any permissions.
     peer.connection.renew_check()
     peer.answer(OK, b"1")  # The write was checked when it ran.
-    assert peer.take() == b"+OK\r\n-NOPERM this user has no permissions to run the 'get' command\r\n"
+    assert peer.take() == b"+OK\r\n-NOPERM User alice has no permissions to run the 'get' command\r\n"
 
 
 def test_commands_wait_while_a_group_is_in_flight(peer: Peer) -> None:

@@ -1,0 +1,55 @@
+"""What the client's node must know of nested commands: the keys that they have read, and ACL denials.
+
+Observations never influence the state. A node collects them only if it wants them (`effects.py`).
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from respraft.engine.acl import Denial
+
+KEY_BYTES_MAX: Final = 4 << 20
+"""Memory for the keys that the scripts of one command have read. Above it, they may have read any key."""
+
+KEY_OVERHEAD_BYTES: Final = 100
+
+DENIALS_MAX: Final = 128
+"""Different denials that are noted for one command."""
+
+LOGGED_BYTES_MAX: Final = 1024
+"""ACL LOG has only the beginning of a longer key, channel or user name, because clients choose them."""
+
+
+class Denied(NamedTuple):
+    """A nested command that ACL rules have forbidden."""
+
+    reason: str
+    object: bytes
+    in_script: bool
+
+
+@dataclass(slots=True)
+class Observations:
+    """Those of one command of a client."""
+
+    keys: dict[bytes, None] | None = field(default_factory=dict)
+    """What its scripts have read, in order. None: too many to note."""
+    denials: dict[Denied, int] = field(default_factory=dict)
+    """With how often each has happened."""
+    key_bytes: int = 0
+
+    def read(self, keys: Iterable[bytes]) -> None:
+        """Note keys that a script reads."""
+        for key in keys:
+            if self.keys is not None and key not in self.keys:
+                self.keys[key] = None
+                self.key_bytes += len(key) + KEY_OVERHEAD_BYTES
+                if self.key_bytes > KEY_BYTES_MAX:
+                    self.keys = None
+
+    def deny(self, denial: Denial, *, in_script: bool) -> None:
+        """Note that a nested command is forbidden."""
+        denied = Denied(denial.reason, denial.object[:LOGGED_BYTES_MAX], in_script)
+        if denied in self.denials or len(self.denials) < DENIALS_MAX:
+            self.denials[denied] = self.denials.get(denied, 0) + 1
