@@ -102,6 +102,7 @@ class List:
         self.collection = collection
         """The number of its rows; 0 while the record has everything."""
         self.record: bytes | None = None
+        self._size = 0
         self._weight = _UNWEIGHED
         if collection:
             self._content = value[: _head.size]
