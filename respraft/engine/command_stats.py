@@ -60,7 +60,7 @@ class Usage:
         self.calls = 0
         """Calls whose time was measured."""
         self.untimed = 0
-        """Other calls, such as those of scripts."""
+        """Other calls, such as those of scripts, less the tries after which a client stayed blocked."""
         self.failed = 0
         """Calls of both kinds that replied with an error."""
         self.rejected = 0

@@ -197,7 +197,7 @@ class BlockedClient:
         self.tried_key: bytes | None = None
         """The key whose elements this try is expected to take. None: any key."""
         self.counted = False
-        """It has had a try. The statistics count each try as a call."""
+        """The statistics have its command as a call: it has a try under way, or its reply from one."""
         self.late = False
         """The time is over."""
         self.nil_is_final = False
@@ -331,6 +331,10 @@ class BlockedClients:
     def __contains__(self, client: object) -> bool:
         blocked = self._by_client.get(client)
         return blocked is not None and blocked.confirmed
+
+    def count_keys(self) -> tuple[int, int]:
+        """Return for how many keys clients wait, and for how many of them consumers of a group do."""
+        return len(self._queues), len(self._keys_of_consumers())
 
     def wait(self, client: Client, database: int, definition: Definition, args: Args) -> Deferred:
         """Run a blocking command of a connection, and return its reply, which may come late.
@@ -565,12 +569,15 @@ class BlockedClients:
 
     def _check(self) -> None:
         """End the wait of consumers whose stream has expired, or was replaced by another type."""
-        names = {name: 0 for each in self._by_client.values() if each.group is not None for name in each.keys}
+        names = self._keys_of_consumers()
         self._checks = bool(names)
         if names:
             self._loop.call_later(CHECK_S, self._check)
             ready = self._owner.ready_keys()
             self._serve({name: 0 for name in names if ready.type_of(*name) != STREAM})
+
+    def _keys_of_consumers(self) -> dict[Name, int]:
+        return {name: 0 for each in self._by_client.values() if each.group is not None for name in each.keys}
 
     # -- Whom to try ---------------------------------------------------------------------------------
 
@@ -829,6 +836,7 @@ class BlockedClients:
         result = None if answer.refusal is not None else answer.replies[0]
         replies = result if isinstance(result, list) else [NULL_ARRAY] * len(clients)
         for blocked, reply in zip(clients, replies, strict=True):
+            blocked.counted = isinstance(result, list)
             self._answered([blocked], Answer(answer.client, 1, [reply], answer.refusal))
 
     def _answered(self, clients: list[BlockedClient], answer: Answer) -> None:
@@ -844,6 +852,7 @@ class BlockedClients:
 
     def _refused(self, blocked: BlockedClient, refusal: Refusal) -> None:
         """Continue after a try or a barrier that was refused."""
+        blocked.counted = False
         if refusal not in _NOT_EXECUTED:
             self._finish(blocked, self._owner.refusal_error(refusal))
         elif blocked.ending is not None and (blocked.confirmed or blocked.ending is not NULL_ARRAY):
@@ -877,6 +886,9 @@ class BlockedClients:
         elif blocked.nil_is_final:
             self._finish(blocked, NULL_ARRAY)
         else:
+            if blocked.counted:
+                blocked.counted = False
+                self._meter.of(blocked.definition.name).untimed -= 1
             self._keep(blocked)
             self._serve_with(blocked)
             if blocked.late and not blocked.reply.resolved:

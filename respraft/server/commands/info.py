@@ -90,6 +90,7 @@ def _sentinel_server(server: ServerView) -> Fields:
 
 def _clients(server: ServerView) -> Fields:
     clients = list(server.clients)
+    blocking_keys, keys_of_groups = server.blocked.count_keys()
     return {
         "connected_clients": len(clients),
         "cluster_connections": 0,
@@ -97,6 +98,8 @@ def _clients(server: ServerView) -> Fields:
         "client_recent_max_input_buffer": max((client.query_bytes for client in clients), default=0),
         "client_recent_max_output_buffer": max((client.output_bytes for client in clients), default=0),
         "blocked_clients": len(server.blocked) + len(server.replica_waits) + len(server.pause),
+        "total_blocking_keys": blocking_keys,
+        "total_blocking_keys_on_nokey": keys_of_groups,
         "tracking_clients": len(server.tracking),
     }
 

@@ -835,3 +835,18 @@ def test_from_level_3_the_order_of_keys_decides_after_a_transaction() -> None:
     reply = node.wait("BLPOP c d 0")
     node("RPUSH d 1", "RPUSH c 2")
     assert reply.reply == [b"d", b"1"]
+
+
+@pytest.mark.parametrize(
+    "line", ["XREADGROUP GROUP g me BLOCK 1000 STREAMS s >", "XREAD BLOCK 1000 STREAMS s $"]
+)
+@pytest.mark.parametrize("other", ["XADD s 1-1 a b", "DEL s", "SET other 1"])
+def test_a_blocking_command_counts_as_one_call_however_often_it_is_tried(line: str, other: str) -> None:
+    node = node_with_group()
+    reply = node.wait(line)
+    assert node.blocked.count_keys() == (1, int("GROUP" in line))
+    node(other)
+    node.sleep(1)
+    assert reply.resolved and node.blocked.count_keys() == (0, 0)
+    usage = node.keyspace.machine.meter.of(line.split()[0].encode())
+    assert usage.calls + usage.untimed == 1
