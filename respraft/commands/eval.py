@@ -81,7 +81,7 @@ def eval_(ctx: CallingContext, args: Args) -> Reply:
     name = _spend_if_new(ctx, text)
     scripting.interpreter.compile(text)
     if ctx.is_write:
-        ctx.keyspace.scripts.note(name, text, ctx.revision)
+        ctx.keyspace.scripts.note(name, text, ctx.revision, counts=ctx.compat.redis_7_4)
     elif ctx.keyspace.scripts.get(name) is None:
         raise scripting.needs_log(args)
     return scripting.run(args, text)
@@ -138,11 +138,12 @@ def show(ctx: Context, args: Args) -> Reply:
 
 
 @command("SCRIPT|FLUSH", arity=-2, flags=NO_SCRIPT, kind=Kind.WRITE)
-def flush(ctx: Context, args: Args) -> Reply:
+def flush(ctx: CallingContext, args: Args) -> Reply:
     """Empty the script cache."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise ReplyError("ERR", "SCRIPT FLUSH only support SYNC|ASYNC option")
     ctx.keyspace.scripts.clear()
+    ctx.executor.scripting.forget_compiled(libraries=False)
     return OK
 
 

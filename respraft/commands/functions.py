@@ -42,8 +42,11 @@ from respraft.rdb.primitives import BadValue, Reader, encode_string
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, SimpleString
 
-FUNCTIONS_MAX: Final = 10_000
+FUNCTIONS_MAX: Final = 200_000
 """Libraries and functions together."""
+
+FEW_FUNCTIONS: Final = 10_000
+"""The limit without `Compat.redis_7_4`. A command pays in advance for going through more."""
 
 _LIBRARY: Final = 0xF5
 """The byte in front of each library in FUNCTION DUMP."""
@@ -126,13 +129,14 @@ def delete(ctx: Context, args: Args) -> Reply:
 
 
 @command("FUNCTION|FLUSH", arity=-2, flags=WRITE | NO_SCRIPT)
-def flush(ctx: Context, args: Args) -> Reply:
+def flush(ctx: CallingContext, args: Args) -> Reply:
     """Delete all libraries."""
     if len(args) > 3:
         raise wrong_subcommand("FUNCTION", args[1])
     if len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC"):
         raise ReplyError("ERR", "FUNCTION FLUSH only supports SYNC|ASYNC option")
     ctx.keyspace.libraries.clear()
+    ctx.executor.scripting.forget_compiled(libraries=True)
     return OK
 
 
@@ -192,13 +196,13 @@ def restore(ctx: CallingContext, args: Args) -> Reply:
     return OK
 
 
-@command("FUNCTION|STATS", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ, differs=True)
+@command("FUNCTION|STATS", arity=2, flags=NO_SCRIPT | ALLOW_BUSY, kind=Kind.READ)
 def stats(ctx: CallingContext, _args: Args) -> Reply:
-    """Count libraries and functions. It never shows a running function."""
+    """Count libraries and functions, and show a long function that runs."""
     libraries = _libraries(ctx)
     functions = sum([len(library.functions) for library in libraries.values()])
     counts = {b"libraries_count": len(libraries), b"functions_count": functions}
-    return {b"running_script": None, b"engines": {b"LUA": counts}}
+    return {b"running_script": ctx.executor.scripting.running_function(), b"engines": {b"LUA": counts}}
 
 
 @command("FUNCTION|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
@@ -256,8 +260,9 @@ def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
             raise ReplyError("ERR", f"Function {quoted(function)} already exists")
         libraries.put(function_key(function), _encode((name, function, flags)), ctx.revision)
     libraries.put(name, _encode(_Stored(code, functions)), ctx.revision)
-    if len(libraries) > FUNCTIONS_MAX:
-        raise ReplyError("ERR", f"too many functions: at most {FUNCTIONS_MAX}. FUNCTION DELETE makes room")
+    most = FUNCTIONS_MAX if ctx.compat.redis_7_4 else FEW_FUNCTIONS
+    if len(libraries) > most:
+        raise ReplyError("ERR", f"too many functions: at most {most}. FUNCTION DELETE makes room")
     return name
 
 
@@ -289,6 +294,8 @@ def library_codes(texts: SystemTable) -> list[bytes]:
 
 def _libraries(ctx: CallingContext) -> Mapping[bytes, _Stored]:
     """Return all libraries that can be loaded, and charge for decoding them."""
+    if len(ctx.keyspace.libraries) > FEW_FUNCTIONS:
+        ctx.spend(len(ctx.keyspace.libraries))
     libraries = {}
     for name, library in _by_name(ctx.keyspace.libraries).items():
         if library is None:

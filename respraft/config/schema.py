@@ -55,6 +55,9 @@ MEMORY_BYTES_MIN: Final = 256 * MIB
 
 READ_MODES: Final = ("read-index", "lease")
 
+BUSY_REPLY_MS: Final = 5000
+"""The default of `busy-reply-threshold` in Redis."""
+
 _DAY_MS: Final = 24 * 60 * 60 * 1000
 
 _ELECTION_PER_HEARTBEAT_MIN: Final = 5
@@ -157,6 +160,10 @@ class ClientConfig:
 
     latency_threshold_ms: int = limit(0, 0, (1 << 31) - 1)
     """LATENCY records commands that keep the node busy for this many milliseconds or longer. 0: none."""
+
+    busy_reply_ms: int = limit(BUSY_REPLY_MS, 0, (1 << 63) - 1)
+    """From 1 to 4999: when a long script has run for this many milliseconds, reads and writes get BUSY at
+    once, as in Redis. Otherwise reads go on, and writes wait for `request_timeout_ms`."""
 
     large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
     """If a command uses a collection with more elements than this, the metrics and the log show it. It may be

@@ -115,6 +115,8 @@ class Meter:
         """Commands of each transaction in the present call."""
         self.show: Callable[[int, Args], None] | None = None
         """Gets database and arguments of each command of a script, while a client runs MONITOR."""
+        self.running_function: Callable[[], tuple[Args, int] | None] = lambda: None
+        """Returns a long FCALL on this node, and its age in milliseconds."""
         self.long_commands: Final[Counter[tuple[str, str]]] = Counter()
         """Since the start, by kind and outcome (`long_commands.py`)."""
         self.has_tentative = False

@@ -84,6 +84,12 @@ def _innermost_names(command: Args) -> Iterator[bytes]:
         yield args[at].upper()
 
 
+def busy_with(code: Code) -> ReplyError:
+    """Return the error that says how to end a script or a function."""
+    text = f"You can only call {code.value.decode()} KILL or SHUTDOWN NOSAVE."
+    return ReplyError("BUSY", f"Redis is busy running a script. {text}")
+
+
 def error_of(command: Args, verdict: Verdict, timeout_ms: int) -> ReplyError:
     """Return the reply to a long command that was dropped."""
     if verdict is Verdict.KILLED:

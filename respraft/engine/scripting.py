@@ -123,11 +123,15 @@ class ScriptUsage(NamedTuple):
     """What INFO says of scripts."""
 
     scripts: int
-    """Those of SCRIPT LOAD."""
+    """In the script cache."""
     libraries: int
     functions: int
     memory_bytes: int
     """Of Lua on this node. The texts are on disk."""
+    compiled_bytes: int
+    """The same without the sandbox."""
+    evicted: int
+    """Scripts of EVAL, since the last SCRIPT FLUSH."""
 
 
 class _Start:
@@ -165,6 +169,7 @@ class Scripting:
         """Libraries that the log has reported, with their revision at that time."""
         self._reads: dict[bytes, int] = {}
         """How often scripts have not written since they wrote, by the argument that names them."""
+        self._functions, self._counted_at = 0, -1  # For `usage`, with `SystemTable.changes`.
         # Of the client's command.
         self.observations: Observations | None = None
         self._scripts_begun = self._logged_lines = self._checksum_before = 0
@@ -192,9 +197,24 @@ class Scripting:
     def usage(self) -> ScriptUsage:
         """Return how many scripts and functions there are, and what they need."""
         scripts, libraries = self._ctx.keyspace.scripts, self._ctx.keyspace.libraries
-        count = sum(name.startswith(b"@") for name in libraries.names())
-        memory_bytes = 0 if self._interpreter is None else self._interpreter.memory_bytes
-        return ScriptUsage(len(scripts), len(libraries) - count, count, memory_bytes)
+        if self._counted_at != libraries.changes:
+            self._functions = sum([name.startswith(b"@") for name in libraries.names()])
+            self._counted_at = libraries.changes
+        interpreter, counts = self._interpreter, scripts.sent_counts()
+        compiled_bytes = 0 if interpreter is None else interpreter.compiled_bytes()
+        return ScriptUsage(
+            scripts=len(scripts) + counts.present + counts.previous,
+            libraries=len(libraries) - self._functions,
+            functions=self._functions,
+            memory_bytes=0 if interpreter is None else interpreter.memory_bytes,
+            compiled_bytes=compiled_bytes,
+            evicted=counts.evicted,
+        )
+
+    def forget_compiled(self, *, libraries: bool) -> None:
+        """Drop the compiled code of all scripts, or of all libraries."""
+        if self._interpreter is not None:
+            self._interpreter.forget(libraries=libraries)
 
     def text_of(self, args: Args) -> bytes:
         """Return the text of the script that EVALSHA names."""
@@ -205,6 +225,14 @@ class Scripting:
                 number_of_keys(args)  # Its error comes first.
             raise ReplyError("NOSCRIPT", "No matching script. Please use EVAL.")
         return text
+
+    def running_function(self) -> Reply:
+        """Describe a long FCALL for FUNCTION STATS. A log entry sees none: its reply is that of all nodes."""
+        running = None if self._ctx.is_write else self._meter.running_function()
+        if running is None:
+            return None
+        args, age_ms = running
+        return {b"name": args[1], b"command": list(args), b"duration_ms": age_ms}
 
     def only_reads(self, args: Args) -> bool:
         """Tell whether the script or the function of a command has the flag `no-writes`."""

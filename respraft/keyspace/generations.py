@@ -36,6 +36,11 @@ class Generations:
         found = [self._data.rows(generation).get(key) for generation in (present, present - 1)]
         return [value for value in found if value is not None]
 
+    @property
+    def number(self) -> int:
+        """Of the present generation."""
+        return self._present()[0]
+
     def is_fresh(self, key: bytes) -> bool:
         """Tell whether a key has a row in the present generation."""
         return self._data.rows(self._present()[0]).get(key) is not None

@@ -2,15 +2,16 @@
 
 A script of SCRIPT LOAD stays until SCRIPT FLUSH. Programs send many texts with EVAL that they never use
 again, because they put values into them. So these are evicted, the oldest first (`generations.py`). Redis
-does so since version 7.4.
+does so since version 7.4, but keeps only 500.
 
     record "loaded"     bytes of all scripts of SCRIPT LOAD (8) | how many they are (8)
+    record "sent"       `SentCounts` (8 each), from feature level 3
     collection 2^63     the scripts of SCRIPT LOAD
     other collections   the scripts of EVAL
 """
 
 import struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from respraft.keyspace.database import Database
 from respraft.keyspace.generations import ROW_OVERHEAD_BYTES, Generations
@@ -23,9 +24,20 @@ GENERATION_BYTES_MAX: Final = 4 << 20
 """Two generations have at least the last 10,000 texts of EVAL if these are short."""
 
 _two_numbers: Final = struct.Struct(">QQ")
+_three_numbers: Final = struct.Struct(">QQQ")
 _LOADED: Final = b"loaded"
+_SENT: Final = b"sent"
 _LOADED_ROWS: Final = 1 << 63
 """No generation gets this number."""
+
+
+class SentCounts(NamedTuple):
+    """Scripts of EVAL. Each counts once, and not if SCRIPT LOAD has it, too."""
+
+    present: int
+    """In the present generation."""
+    previous: int
+    evicted: int
 
 
 class Scripts:
@@ -49,6 +61,18 @@ class Scripts:
         record = self._data.get(_LOADED)
         return (0, 0) if record is None else _two_numbers.unpack_from(record, VALUE_AT)
 
+    def sent_counts(self) -> SentCounts:
+        """Count the scripts of EVAL, without those that were cached below feature level 3."""
+        record = self._data.get(_SENT)
+        if record is None:
+            return SentCounts(0, 0, 0)
+        present, previous, evicted = _three_numbers.unpack_from(record, VALUE_AT)
+        return SentCounts(present, previous, evicted)
+
+    def _store_counts(self, present: int, previous: int, evicted: int, revision: int) -> None:
+        numbers = _three_numbers.pack(max(0, present), max(0, previous), evicted)
+        self._data.put(_SENT, plain_header(STRING, revision) + numbers, self._data.get(_SENT))
+
     def get(self, name: bytes) -> bytes | None:
         """Return the text of a script, or None."""
         rows = self._data.collections.get(self._loaded) or self._data.rows(_LOADED_ROWS)
@@ -66,12 +90,26 @@ class Scripts:
             rows.put(name, text, new=True)
             record = plain_header(STRING, revision) + _two_numbers.pack(size, count + 1)
             self._data.put(_LOADED, record, self._data.get(_LOADED))
+            present, previous, evicted = self.sent_counts()
+            if (present or previous) and self._sent.values(name):
+                is_fresh = self._sent.is_fresh(name)
+                self._store_counts(present - is_fresh, previous - (not is_fresh), evicted, revision)
         return True
 
-    def note(self, name: bytes, text: bytes, revision: int) -> None:
-        """Cache a script of EVAL. It may be evicted."""
-        if self._data.rows(_LOADED_ROWS).get(name) is None and not self._sent.is_fresh(name):
-            self._sent.put(name, text, revision)
+    def note(self, name: bytes, text: bytes, revision: int, *, counts: bool = False) -> None:
+        """Cache a script of EVAL. It may be evicted. `counts`: keep `sent_counts` up to date."""
+        sent = self._sent
+        if self._data.rows(_LOADED_ROWS).get(name) is not None or sent.is_fresh(name):
+            return
+        if not counts:
+            sent.put(name, text, revision)
+            return
+        present, previous, evicted = self.sent_counts()
+        previous, generation = max(0, previous - len(sent.values(name))), sent.number
+        sent.put(name, text, revision)
+        if sent.number != generation:
+            present, previous, evicted = 0, present, evicted + previous
+        self._store_counts(present + 1, previous, evicted, revision)
 
     def clear(self) -> None:
         """Delete all scripts, in one step."""

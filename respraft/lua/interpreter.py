@@ -128,6 +128,15 @@ class Interpreter:
         """Return how much memory Lua uses."""
         return sum([runner.state.used() for runner in self._runners.values()])
 
+    def compiled_bytes(self) -> int:
+        """Free the garbage. Return how much more memory Lua uses than without any script."""
+        return sum([runner.compiled_bytes() for runner in self._runners.values()])
+
+    def forget(self, *, libraries: bool) -> None:
+        """Drop the compiled code of all scripts, or of all libraries."""
+        for runner in self._runners.values():
+            runner.forget(libraries=libraries)
+
     def compile(self, text: bytes) -> Script:
         """Compile a script, and keep it for some time.
 
@@ -296,6 +305,19 @@ class _Runner:
         """See `State.take_work`."""
         (self._fresh or self.state).take_work(units)
 
+    def compiled_bytes(self) -> int:
+        """See `Interpreter.compiled_bytes`."""
+        if self.state.used() != self.state.used_when_collected:
+            self._collect()
+        return max(0, self.state.used() - self.state.used_when_new)
+
+    def forget(self, *, libraries: bool) -> None:
+        """See `Interpreter.forget`."""
+        self._compiled[libraries].clear()
+        if not libraries:
+            self.scripts.clear()
+        self.state.used_when_collected = 0
+
     def compiled(self, text: bytes, *, library: bool) -> Any:
         """Return a Lua function, or the text of the mistake. The next call may end its Lua state."""
         compiled = self._compiled[library].get(text)
@@ -401,9 +423,12 @@ class _Runner:
         if state.has_overflowed or state.lacks_memory:
             self._renew()
         elif used > self._clean_at:
-            if state.collect() > KEPT_BYTES_MAX:
-                self._renew()
-            self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
+            self._collect()
+
+    def _collect(self) -> None:
+        if self.state.collect() > KEPT_BYTES_MAX:
+            self._renew()
+        self._clean_at = self.state.used() + GARBAGE_BYTES_MAX
 
     def _new_state(self) -> State:
         limits = self._limits

@@ -192,7 +192,9 @@ class State:
         self._core: Any = self._install()
         self._run: Any = self._core[b"run"]
         self._end_run: Any = self._core[b"end_run"]
-        self._limit: int = self.collect() - SANDBOX_BYTES + bytes_max
+        self.used_when_collected = 0
+        self.used_when_new: int = self.collect()
+        self._limit: int = self.used_when_new - SANDBOX_BYTES + bytes_max
 
     def _install(self) -> Any:
         runtime = self._runtime
@@ -281,7 +283,7 @@ class State:
     def collect(self) -> int:
         """Free what no script needs any more. Return the bytes in use."""
         self._core[b"collect"]()
-        self.used_before = self.used()
+        self.used_before = self.used_when_collected = self.used()
         return self.used_before
 
     def used(self) -> int:

@@ -25,9 +25,11 @@ from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.state_machine import Command
+from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients, Request
+from respraft.server.clients.busy import Busy
 from respraft.server.clients.gate import Gate
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
@@ -160,6 +162,8 @@ class Server:
         )
         self.gate = Gate(self.config.client, self.table, self.accounts)
         self.pause = Pause(self._loop, self.clients.renew_checks)
+        self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
+        self.stats.meter.running_function = self.busy.running_function
         self.stats.pause_s = self.pause.remaining_s
         self.stats.clients_full = lambda: len(self.clients.by_id) >= self.config.client.max_clients
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
@@ -284,7 +288,9 @@ class Server:
 
     def reconfigure(self, config: Config) -> None:
         """Use a configuration that CONFIG SET has changed."""
-        self.config = config
+        was_wanted, self.config = self.busy.is_wanted, config
+        if self.busy.is_wanted != was_wanted:
+            self.clients.renew_checks()
         self.notifications.follow_setting()
         self.stats.slow_log.configure()
         self.tracking.limit(config.client.tracking_keys_max)
@@ -364,6 +370,10 @@ class Server:
     def _report_commit(self, follower: NodeId) -> None:
         self._driver.wake()
         self.replica.leading.report_commit(follower)
+
+    def _long_commands(self) -> list[LongWriteStatus | LongReadStatus]:
+        write = self.replica.gate.status(self.now_ms)
+        return [*([write] if write else []), *self.replica.long_reads.running(self.now_ms)]
 
     def _long_readers(self) -> list[Any]:
         """Return the connections that wait for a long read, also with a blocking command."""

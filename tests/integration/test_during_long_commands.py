@@ -125,6 +125,27 @@ def test_scripts_are_killed_inside_other_commands_and_as_reads(connect: Connect)
     assert "killed=2" in watcher.info("raft")["raft_long_reads"]
 
 
+def test_a_low_busy_reply_threshold_makes_its_node_answer_as_redis(connect: Connect) -> None:
+    runner, client, queuer, elsewhere = connect(1), connect(2), connect(2), connect(1)
+    library = "#!lua name=busy\\nredis.register_function('spin', function() while true do end end)"
+    assert runner(f'FUNCTION LOAD "{library}"') == b"busy"
+    assert client("CONFIG SET lua-time-limit 1") == b"OK"
+    try:
+        assert (queuer("MULTI"), queuer("SET queued 1")) == (b"OK", b"QUEUED")
+        runner.send("FCALL spin 0")
+        eventually(lambda: client("PING") != b"PONG")
+        assert client("GET k").startswith("error: BUSY Redis is busy running a script")
+        assert queuer("EXEC").startswith("error: EXECABORT Transaction discarded because of: BUSY")
+        assert client("FUNCTION STATS")[1][:4] == [b"name", b"spin", b"command", [b"FCALL", b"spin", b"0"]]
+        assert elsewhere("PING") == b"PONG"
+    finally:
+        killed = client("FUNCTION KILL")
+        eventually(lambda: client("CONFIG SET busy-reply-threshold 5000") == b"OK")
+    assert killed == b"OK"
+    assert runner.read().startswith(KILLED)
+    assert queuer("EXISTS queued") == 0
+
+
 def test_the_timeout_and_the_acl_rule_refuse_without_an_effect(connect: Connect) -> None:
     admin, user = connect(1), connect(2)
     assert admin("ACL SETUSER short on nopass ~* +@all -@long") == b"OK"

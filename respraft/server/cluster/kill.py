@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from respraft.engine.definition import Args
-from respraft.engine.long_commands import Code, code_in
+from respraft.engine.long_commands import Code, busy_with, code_in
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import NodeClient
 from respraft.replica.answer import Answer
@@ -123,9 +123,7 @@ class _Request:
         if self.found & _Found.KILLED:
             self.reply.resolve(OK)
         elif self.found & _Found.OTHER_CODE:
-            other = "FUNCTION" if self.code is Code.SCRIPT else "SCRIPT"
-            text = f"Redis is busy running a script. You can only call {other} KILL or SHUTDOWN NOSAVE."
-            self.reply.resolve(ReplyError("BUSY", text))
+            self.reply.resolve(busy_with(Code.FUNCTION if self.code is Code.SCRIPT else Code.SCRIPT))
         else:
             what = "long commands" if self.code is None else "scripts"
             self.reply.resolve(ReplyError("NOTBUSY", f"No {what} in execution right now."))

@@ -25,7 +25,6 @@ from respraft.server.pubsub.keyspace_notifications import normal_form
 from respraft.storage.directory import new_file
 
 _DURABLE: Final = "every write is on disk before its reply, and nothing else is possible"
-_ENDS: Final = "each script ends within a second, so other clients never wait longer, and nobody need stop it"
 _MAJORITY: Final = "a majority of the nodes has each write before its reply"
 _NO_EVICTION: Final = "keys are never evicted. Give keys a TTL instead, for example with SET and EX"
 _IN_FILE: Final = "change it in the configuration file of this node, and start the node again"
@@ -140,12 +139,14 @@ def _change_output_limits(name: str, value: bytes, config: Config) -> Config:
     return config
 
 
+_BUSY_REPLY: Final = _client_number("busy_reply_ms", Limits(0, (1 << 63) - 1))
+
 SETTINGS: Final = {
     "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
     "appendfsync": _always("always", _DURABLE),
     "appendonly": _always("yes", _DURABLE),
     "bind": _fixed(lambda config: parse_address(config.client.listen)[0]),
-    "busy-reply-threshold": _always(5000, _ENDS),
+    "busy-reply-threshold": _BUSY_REPLY,
     "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),
     "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),
     "cluster-enabled": _immutable("no"),  # Clients would use the protocol of Redis Cluster.
@@ -154,7 +155,7 @@ SETTINGS: Final = {
     "dir": _fixed(lambda config: str(config.node.data_dir)),
     "io-threads": _immutable(1),
     "latency-monitor-threshold": _client_number("latency_threshold_ms", Limits(0, INT32_MAX)),
-    "lua-time-limit": _always(5000, _ENDS),
+    "lua-time-limit": _BUSY_REPLY,
     "maxclients": Setting(lambda config: config.client.max_clients, _change_max_clients, ("max_clients",)),
     "maxmemory": Setting(lambda _config: 0, _change_memory),
     "maxmemory-clients": _always(0, _NO_EVICTION),

@@ -159,6 +159,8 @@ class ClientConnection(ClientSocket):
             check = partial(pubsub.check_subscriber, check)
         if self.at_sentinel:  # A sentinel is never paused with its master.
             return partial(sentinel.check_at_sentinel, check)
+        if server.busy.is_wanted:
+            check = server.busy.check(check)
         return server.pause.check(self, check) if server.pause.active else check
 
     def hold(self) -> None:

@@ -9,6 +9,7 @@ from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
+from respraft.server.clients.busy import Busy
 from respraft.server.clients.gate import Gate
 from respraft.server.commands.views import ServerView
 from respraft.server.runtime.output_limits import OutputLimits
@@ -18,6 +19,7 @@ from respraft.server.runtime.scheduler import Scheduler
 class Owner(ServerView, Protocol):
     """The server (`server/server.py`)."""
 
+    busy: Busy
     gate: Gate
     limited_log: LimitedLog
     output_limits: OutputLimits

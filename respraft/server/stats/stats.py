@@ -136,7 +136,7 @@ class Stats:
 
     def script_usage(self) -> ScriptUsage:
         """Return how many scripts and functions there are, and their memory."""
-        return self._keyspace.script_usage() if self._keyspace else ScriptUsage(0, 0, 0, 0)
+        return self._keyspace.script_usage() if self._keyspace else ScriptUsage(0, 0, 0, 0, 0, 0)
 
     def worker_cpu_s(self) -> tuple[float, float]:
         """Return the user and the system time of the workers that have ended."""

@@ -1,10 +1,12 @@
 """Scripts and functions in the log. `tests/integration/wire/scripts.txt` compares replies with Redis."""
 
 from hashlib import sha1
+from random import Random
 
 import pytest
 
 from respraft import compat
+from respraft.commands import functions
 from respraft.commands.registry import lookup
 from respraft.engine import scripting
 from respraft.engine.costs import CODE_BYTES_PER_ELEMENT
@@ -161,6 +163,44 @@ def test_evalsha_finds_scripts_of_eval_until_there_are_many_others(session: Sess
     reply = session.run("EVALSHA", first, 0)
     assert isinstance(reply, ReplyError)
     assert reply.code == "NOSCRIPT"
+
+
+def test_each_cached_or_evicted_script_counts_once(session: Session) -> None:
+    session.machine.use_level(3)
+    session.machine._keyspace.scripts._sent._bytes_max = 1000
+    draw, texts, evicted = Random(1), [f"return {number}" for number in range(40)], 0
+    names, cached = [sha1(text.encode()).hexdigest() for text in texts], [0] * len(texts)
+    for text in draw.choices(texts, k=150):
+        session.run(*(("EVAL", text, 0) if draw.random() < 0.9 else ("SCRIPT", "LOAD", text)))
+        before, cached = cached, session.run("SCRIPT", "EXISTS", *names)
+        evicted += sum(old > new for old, new in zip(before, cached, strict=True))
+        usage = session.machine.script_usage()
+        assert (usage.scripts, usage.evicted) == (sum(cached), evicted)
+    assert evicted > 20
+
+
+def test_a_flush_frees_the_compiled_code(session: Session) -> None:
+    session.run("EVAL", f"return '{'x' * 100_000}'", 0)
+    function = f"function() return '{'y' * 100_000}' end"
+    session.run("FUNCTION", "LOAD", f"#!lua name=l\nredis.register_function('f', {function})")
+    session.run("EVAL", "return 1", 0)  # The sandbox keeps the code of the last run.
+    sizes = [session.machine.script_usage().compiled_bytes]
+    for command in ("SCRIPT", "FUNCTION"):
+        session.run(command, "FLUSH")
+        sizes.append(session.machine.script_usage().compiled_bytes)
+    assert sizes[0] - 100_000 > sizes[1] > sizes[2] + 100_000
+
+
+@pytest.mark.interpreted("patches a constant")
+def test_level_3_takes_more_functions(session: Session, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(functions, "FEW_FUNCTIONS", 1)
+    library = "#!lua name=l\nredis.register_function('f', function() end)"
+    session.machine.use_level(2)
+    assert "too many functions" in str(session.run("FUNCTION", "LOAD", library))
+    assert session.machine.script_usage().functions == 0
+    session.machine.use_level(3)
+    assert session.run("FUNCTION", "LOAD", library) == b"l"
+    assert session.machine.script_usage().functions == 1
 
 
 def test_a_script_of_a_read_inside_an_entry_does_not_count() -> None:

@@ -21,6 +21,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
+from respraft.server.clients.busy import Busy
 from respraft.server.clients.gate import Gate
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
@@ -341,6 +342,7 @@ class FakeServer:
             make_effects(), applied_index=lambda: 1, revisions_max=lambda: 10, call_later=ignore
         )
         self.accounts = make_accounts(config.client.requirepass, table)
+        self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
         self.gate = Gate(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.pause = Pause(timers, ignore)

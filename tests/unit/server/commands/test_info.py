@@ -125,7 +125,7 @@ def test_the_memory_of_lua() -> None:
     server.keyspace("EVAL 'return 1' 0")
     after = sections_of(server.run(b"INFO memory"))["Memory"]
     assert (before["used_memory_lua"], before["used_memory_lua_human"]) == ("0", "0B")
-    assert int(after["used_memory_lua"]) == int(after["used_memory_vm_total"]) > 10_000
+    assert 0 < int(after["used_memory_lua"]) < 10_000 < int(after["used_memory_vm_total"])
 
 
 def test_rates_are_those_of_the_last_second() -> None:
