@@ -33,7 +33,7 @@ JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
 .PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
-	soak applications differential redis-suite fuzz generate clean
+	soak applications differential moving redis-suite fuzz generate clean
 
 help: ## List the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -78,6 +78,9 @@ sim: $(INSTALLED_TEST) ## Run the simulator. SEEDS=10000; ARGS="--seed 8123" rep
 
 differential: $(INSTALLED_TEST) ## Compare random commands with redis-server. MINUTES=60; ARGS="--seed 8123" repeats one round
 	$(BIN)/python -m tests.compat.differential --minutes $(MINUTES) $(PARALLEL) $(ARGS)
+
+moving: $(COMPILED)/.installed $(INSTALLED_TEST) ## Import from busy servers, export again, and compare. ARGS="--keys 1000000 redis-server-8.8"
+	$(RUN_COMPILED) $(BIN)/python -m tests.compat.moving $(ARGS)
 
 redis-suite: $(INSTALLED_TEST) ## Run the test suite of Redis 7.4 or 8.0. REDIS_SOURCE=directory; ARGS="--only unit/type/hash --nodes 3"
 	$(BIN)/python -m tests.compat.redis_suite $(if $(REDIS_SOURCE),--source "$(REDIS_SOURCE)") $(ARGS)

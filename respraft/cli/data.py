@@ -20,6 +20,7 @@ from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
+    from respraft.migration.export import Exported
     from respraft.storage.state_directory import StateDirectories
 
 
@@ -122,6 +123,13 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     load.add_argument(
         "--until-equal", action="store_true", help="exit when the copy of a running server is up to date"
     )
+    load.add_argument(
+        "--verify",
+        action="store_true",
+        help="import nothing, but compare the source and the cluster key by key, with types, values and "
+        "TTLs. Differences are listed, and the exit code is 3. With --until-equal, import first",
+    )
+    load.add_argument("--verify-after", action="store_true", help="import, and then compare as --verify does")
     load.add_argument(
         "--allow-incomplete", action="store_true", help="exit with code 0 even if something is left out"
     )
@@ -239,6 +247,18 @@ def _verify(arguments: argparse.Namespace) -> None:
 
 
 def _export(arguments: argparse.Namespace) -> None:
+    with _new_file(arguments.file) as file:
+        exported = _write_rdb(arguments, file, EXPORT_VERSIONS[arguments.loader])
+    print(f"Wrote {exported.keys} keys to {arguments.file}.")
+    print(f"{exported.server} and later versions load it.")
+    if exported.hashes_without_ttls:
+        print(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
+    if exported.reduced_streams:
+        print(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
+
+
+def _write_rdb(arguments: argparse.Namespace, file: BinaryIO, newest: int = REDIS_8_8) -> "Exported":
+    """Write the data of a node, or of a backup, as an RDB file."""
     import tempfile
 
     from respraft.backup.restore import open_state
@@ -246,20 +266,11 @@ def _export(arguments: argparse.Namespace) -> None:
     from respraft.migration.export import export
     from respraft.storage.state_directory import StateDirectories
 
-    with (
-        _new_file(arguments.file) as file,
-        tempfile.TemporaryDirectory(prefix="respraft-export-", dir=arguments.scratch) as scratch,
-    ):
+    with tempfile.TemporaryDirectory(prefix="respraft-export-", dir=arguments.scratch) as scratch:
         directories = StateDirectories(Path(scratch))
         state = open_state(directories.path(_fetch(arguments, directories)))
-        with contextlib.closing(state), counted("Writing keys", None) as advance:
-            exported = export(state, file, advance, EXPORT_VERSIONS[arguments.loader])
-    print(f"Wrote {exported.keys} keys to {arguments.file}.")
-    print(f"{exported.server} and later versions load it.")
-    if exported.hashes_without_ttls:
-        print(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
-    if exported.reduced_streams:
-        print(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
+        with contextlib.closing(state), counted("Exporting keys", None) as advance:
+            return export(state, file, advance, newest)
 
 
 def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> int:
@@ -287,7 +298,7 @@ def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> in
 def _import(arguments: argparse.Namespace) -> int:
     from respraft.cli.data_import import run_import
 
-    return run_import(arguments)
+    return run_import(arguments, lambda file: _write_rdb(arguments, file))
 
 
 @contextlib.contextmanager

@@ -8,54 +8,64 @@ import ssl
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Final
 
 from msgspec import structs
 
+from respraft.cli.data_verify import Export, verify
 from respraft.cli.progress import shown, status
 from respraft.config.secrets import read_secret
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
 from respraft.migration.follow import Follower
-from respraft.migration.import_files import Checked, check, find_files, import_files, size_of
+from respraft.migration.hold import Hold, NoHold
+from respraft.migration.import_files import (
+    Checked,
+    check,
+    delete_named_keys,
+    find_files,
+    has_commands,
+    import_files,
+    size_of,
+)
 from respraft.migration.importer import COMMANDS, KEYS, Importer
+from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
 from respraft.migration.target import SILENCE_S, Target
 from respraft.net.client import Connection, Server, ServerFailed, parse_server, parse_url
-from respraft.rdb.file_reader import RdbReader
+from respraft.rdb.file_reader import READ_BYTES, RdbReader
 from respraft.rdb.primitives import BadValue
+from respraft.storage.interface import StorageFailed
 
 CATCH_UP_S: Final = 10.0
 """How long an import goes on after Ctrl-C, until the copy is up to date."""
 
 
-def run_import(arguments: argparse.Namespace) -> int:
-    """Import, and return the exit code. The exceptions that it raises come before any change."""
+def run_import(arguments: argparse.Namespace, export: Export) -> int:
+    """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
     server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
     source = _source(arguments)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
-    with (
-        tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch) as scratch,
-        Connection(server) as connection,
-    ):
-        importer = Importer(Target(connection), Path(scratch))
-        connection.allow_silence(SILENCE_S)
+    with contextlib.ExitStack() as stack:
+        scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
+        run = _Import(arguments, server, Path(stack.enter_context(scratch)), stack)
         try:
+            if not arguments.verify or arguments.until_equal or arguments.verify_after:
+                return run.import_and_verify(source, export)
             if source is None:
-                _import_files(arguments.source, importer, Path(scratch))
-            else:
-                _follow(arguments, source, importer, Path(scratch))
-        except (KeyboardInterrupt, ServerFailed, BadValue, ConfigError, OSError) as error:
-            if importer.target.is_touched:
-                _show_failure(error, importer)
+                return run.verify(run.checked_files(), export)
+            with _naming(source.address):
+                return run.verify(run.snapshot_of(source), export, (source, server))
+        except (KeyboardInterrupt, ServerFailed, StorageFailed, BadValue, ConfigError, OSError) as error:
+            if run.target.is_touched:
+                run.show_failure(error)
                 return EXIT_FAILED
             if not isinstance(error, BadValue):
                 raise
             print(f"respraft: {error}. Nothing was changed", file=sys.stderr)
             return EXIT_WRONG
-    return _show_result(importer, follows=source is not None, allows=arguments.allow_incomplete)
 
 
 def _source(arguments: argparse.Namespace) -> Server | None:
@@ -82,94 +92,179 @@ def _source(arguments: argparse.Namespace) -> Server | None:
     return structs.replace(source, tls_context=context)
 
 
-def _import_files(name: str, importer: Importer, scratch: Path) -> None:
-    source = Path(name)
-    if name == "-" or source.is_fifo():  # It is read more than once.
-        with contextlib.ExitStack() as stack, (scratch / "input").open("wb") as copy:
-            shutil.copyfileobj(
-                sys.stdin.buffer if name == "-" else stack.enter_context(source.open("rb")), copy
+class _Import:
+    """One run of the command."""
+
+    def __init__(
+        self, arguments: argparse.Namespace, server: Server, scratch: Path, stack: contextlib.ExitStack
+    ) -> None:
+        """Connect to the cluster. `stack` gets what must be closed."""
+        connection = stack.enter_context(Connection(server))
+        self.target: Final = Target(connection)
+        connection.allow_silence(SILENCE_S)
+        self._arguments = arguments
+        self._server = server
+        self._scratch = scratch
+        self._stack = stack
+        self._importer = Importer(self.target, scratch)
+        self._verifies: bool = arguments.verify or arguments.verify_after
+        self._hold: Hold | None = None
+        self._has_ended = False
+
+    def import_and_verify(self, source: Server | None, export: Export) -> int:
+        """Import a running server, or else the files. Verify if the arguments say so."""
+        imported = self._import_files() if source is None else self._follow(source)
+        if self._hold is not None:
+            self._hold.end()
+        self._has_ended = True
+        code = self._show_result(follows=source is not None)
+        return max(code, self.verify(imported, export)) if self._verifies else code
+
+    def verify(
+        self, source: list[Checked] | Replica, export: Export, running: tuple[Server, Server] | None = None
+    ) -> int:
+        allows = self._arguments.allow_incomplete
+        return verify(source, export, self._scratch, allows_incomplete=allows, running=running)
+
+    def checked_files(self) -> list[Checked]:
+        """Return the files of the source, after reading them once."""
+        name: str = self._arguments.source
+        source = Path(name)
+        if name == "-" or source.is_fifo():  # It is read more than once.
+            with contextlib.ExitStack() as stack, (self._scratch / "input").open("wb") as copy:
+                shutil.copyfileobj(
+                    sys.stdin.buffer if name == "-" else stack.enter_context(source.open("rb")), copy
+                )
+            source = self._scratch / "input"
+        with _naming(name):
+            paths = find_files(source)
+        files: list[Checked] = []
+        with shown(f"Checking {name}", sum(map(size_of, paths)), transient=True) as advance:
+            for path in paths:
+                with _naming(name if path == source else str(path)):
+                    files.append(check(path, advance))
+        return files
+
+    def snapshot_of(self, source: Server) -> Replica:
+        """Begin to receive the data of a server, without the commands that follow it."""
+        replica = Replica(source, Path(tempfile.mkdtemp(dir=self._scratch)), follows=False)
+        return self._stack.enter_context(contextlib.closing(replica))
+
+    def show_failure(self, error: BaseException) -> None:
+        reason = "stopped" if isinstance(error, KeyboardInterrupt) else str(error)
+        if self._has_ended:
+            print(f"respraft: {reason}. The import has ended, but is not verified", file=sys.stderr)
+            return
+        done = self.target.done
+        for line in self.target.omissions.lines():
+            print(line)
+        print(
+            f"respraft: {reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
+            "commands were copied, and stay in the cluster. Run the import again",
+            file=sys.stderr,
+        )
+
+    def _begin_hold(self) -> None:
+        """Prepare for commands that may renew keys whose TTL has ended."""
+        self._importer.keeps_expired = True
+        try:
+            self._hold = self._stack.enter_context(contextlib.closing(Hold(self._server, self.target)))
+        except NoHold as reason:
+            self.target.late_writes = LateWrites()
+            print(
+                f"respraft: {reason}. Until then, the cluster expires keys during an import. Those that may "
+                "be lost by that will be listed",
+                file=sys.stderr,
             )
-        source = scratch / "input"
-    with _naming(name):
-        paths = find_files(source)
-    size = sum(map(size_of, paths))
-    files: list[Checked] = []
-    with shown(f"Checking {name}", size, transient=True) as advance:
-        for path in paths:
-            with _naming(name if path == source else str(path)):
-                files.append(check(path, advance))
-    with shown(f"Importing {name}", size) as advance, _naming(name):
-        import_files(files, importer, advance)
 
+    def _import_files(self) -> list[Checked]:
+        files, name = self.checked_files(), self._arguments.source
+        with _naming(name):
+            if has_commands(files):
+                self._begin_hold()
+                delete_named_keys(files, self.target)
+            with shown(f"Importing {name}", sum(file.size for file in files)) as advance:
+                import_files(files, self._importer, advance)
+        return files
 
-def _follow(arguments: argparse.Namespace, source: Server, importer: Importer, scratch: Path) -> None:
-    """Follow a running Redis server until Ctrl-C."""
-    stopped_s: float | None = None
-    told = was_stopped = False
-    target = importer.target
+    def _follow(self, source: Server) -> list[Checked] | Replica:
+        """Follow a running server. If the copy is to be verified, return a snapshot that it must equal."""
+        self._begin_hold()
+        with contextlib.closing(Replica(source, self._scratch)) as replica, _naming(source.address):
+            with shown(f"Importing {source.address}", None) as advance:
+                self._importer.load(RdbReader(replica.file), advance)
+            with contextlib.closing(Follower(source, replica, self._importer)) as follower:
+                if behind := self._follow_to_the_end(source, follower):
+                    raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
+                if not self._verifies:
+                    return []
+                # The source may share an older snapshot that it is making for another replica.
+                while (snapshot := self.snapshot_of(source)).offset < follower.offset:
+                    while snapshot.file.read(READ_BYTES):
+                        pass
+                follower.follow_to(snapshot.offset)
+                return snapshot
 
-    def end(_number: int, _frame: object) -> None:
-        nonlocal stopped_s
-        stopped_s = time.monotonic()
-        signal.signal(signal.SIGINT, signal.default_int_handler)  # The next one does not wait.
+    def _follow_to_the_end(self, source: Server, follower: Follower) -> int:
+        """Follow until Ctrl-C, or until the copy is equal. Return how many bytes it is behind."""
+        stopped_s: float | None = None
+        told = was_stopped = False
+        target, hold = self.target, self._hold
 
-    def is_done(behind: int, behind_s: float) -> bool:
-        nonlocal told, was_stopped
-        omitted = target.omissions.counts.total()
-        if not behind_s and not told:
-            told = True
-            for line in target.omissions.lines():
-                print(line)
-            state = "Incomplete, but caught up" if omitted else "Up to date"
-            print(f"{state} with {source.address}, and following it. Ctrl-C ends this.", flush=True)
-        lag = f"{behind_s:.1f} s and {behind} bytes behind"
-        show(f"{target.done[COMMANDS]} commands copied; {lag}" + (f"; {omitted} LEFT OUT" if omitted else ""))
-        # Only a lag that was measured after Ctrl-C covers the last writes.
-        is_last, was_stopped = was_stopped, stopped_s is not None
-        if not behind:
-            return is_last or arguments.until_equal
-        return stopped_s is not None and time.monotonic() > stopped_s + CATCH_UP_S
+        def end(_number: int, _frame: object) -> None:
+            nonlocal stopped_s
+            stopped_s = time.monotonic()
+            signal.signal(signal.SIGINT, signal.default_int_handler)  # The next one does not wait.
 
-    with contextlib.closing(Replica(source, scratch)) as replica, _naming(source.address):
-        with shown(f"Importing {source.address}", None) as advance:
-            importer.load(RdbReader(replica.file), advance)
+        def is_done(behind: int, behind_s: float) -> bool:
+            nonlocal told, was_stopped
+            if hold is not None:
+                hold.check()
+            omitted = target.omissions.counts.total() + len(self._in_doubt())
+            if not behind_s and not told:
+                told = True
+                if hold is not None:
+                    hold.confirm()
+                for line in target.omissions.lines():
+                    print(line)
+                state = "Incomplete, but caught up" if omitted else "Up to date"
+                print(f"{state} with {source.address}, and following it. Ctrl-C ends this.", flush=True)
+            lag = f"{behind_s:.1f} s and {behind} bytes behind" + (f"; {omitted} LEFT OUT" if omitted else "")
+            show(f"{target.done[COMMANDS]} commands copied; {lag}")
+            # Only a lag that was measured after Ctrl-C covers the last writes.
+            is_last, was_stopped = was_stopped, stopped_s is not None
+            if not behind:
+                return is_last or self._arguments.until_equal
+            return stopped_s is not None and time.monotonic() > stopped_s + CATCH_UP_S
+
         signal.signal(signal.SIGINT, end)
-        with contextlib.closing(Follower(source, replica, importer)) as follower, status("Following") as show:
+        with status("Following") as show:
             behind = follower.follow(is_done)
-    if behind:
-        raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        return behind
 
+    def _in_doubt(self) -> Collection[tuple[int | None, bytes]]:
+        return () if self.target.late_writes is None else self.target.late_writes.in_doubt
 
-def _show_result(importer: Importer, *, follows: bool, allows: bool) -> int:
-    done, omissions = importer.target.done, importer.target.omissions
-    print(f"Imported {done[KEYS]} keys.")
-    if importer.expired:
-        print(f"Skipped {importer.expired} keys that have expired.")
-    if follows or done[COMMANDS]:
-        print(f"Copied {done[COMMANDS]} commands after that.")
-    if not omissions.counts:
-        if follows:
-            print("The copy is up to date.")
-        return EXIT_OK
-    print(*omissions.lines(), sep="\n")
-    if allows:
-        print("The copy lacks what is listed above, as --allow-incomplete permits.")
-        return EXIT_OK
-    print("respraft: the copy lacks what is listed. --allow-incomplete accepts that", file=sys.stderr)
-    return EXIT_INCOMPLETE
-
-
-def _show_failure(error: BaseException, importer: Importer) -> None:
-    done = importer.target.done
-    for line in importer.target.omissions.lines():
-        print(line)
-    reason = "stopped" if isinstance(error, KeyboardInterrupt) else str(error)
-    held = "" if importer.held is None else ", where they do not expire"
-    print(
-        f"respraft: {reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
-        f"commands were copied, and stay in the cluster{held}. Run the import again",
-        file=sys.stderr,
-    )
+    def _show_result(self, *, follows: bool) -> int:
+        done, omissions = self.target.done, self.target.omissions
+        for database, key in self._in_doubt():
+            omissions.add("key that has expired in the cluster before the source's last write", database, key)
+        print(f"Imported {done[KEYS]} keys.")
+        if self._importer.expired:
+            print(f"Skipped {self._importer.expired} keys that have expired.")
+        if follows or done[COMMANDS]:
+            print(f"Copied {done[COMMANDS]} commands after that.")
+        if not omissions.counts:
+            if follows:
+                print("The copy is up to date.", flush=True)
+            return EXIT_OK
+        print(*omissions.lines(), sep="\n")
+        if self._arguments.allow_incomplete:
+            print("The copy lacks what is listed above, as --allow-incomplete permits.")
+            return EXIT_OK
+        print("respraft: the copy lacks what is listed. --allow-incomplete accepts that", file=sys.stderr)
+        return EXIT_INCOMPLETE
 
 
 @contextlib.contextmanager

@@ -6,8 +6,12 @@ target.py        sends commands to a node in batches, and repeats those that it 
 omissions.py     what an import has left out
 importer.py      imports RDB entries, and the commands of an AOF or a replication stream
 import_files.py  checks and imports an RDB file, an AOF, or a directory of them
-held_ttls.py     keeps keys from expiring while an AOF is replayed
+hold.py          lets only the source expire the imported keys
+late_writes.py   finds the keys that may be lost where that is not possible
 psync.py         receives the replication stream of a running Redis server
 spool.py         buffers that stream on disk
 follow.py        follows that stream, and measures the lag
+summaries.py     reduces a key to what is compared
+comparison.py    compares a source and its copy
+replay.py        turns an AOF into an RDB file for that
 """

@@ -11,7 +11,9 @@ from typing import IO, Final, TypeAlias
 
 from msgspec import msgpack
 
+from respraft.commands.registry import KEYSPACE
 from respraft.commands.streams import iid_of
+from respraft.engine.definition import keys_of
 from respraft.rdb.dump import seal
 from respraft.rdb.file_reader import (
     PART_ELEMENTS,
@@ -26,6 +28,7 @@ from respraft.rdb.file_reader import (
 from respraft.rdb.primitives import as_integer
 from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
 from respraft.rdb.values import Kind, Value, version_for
+from respraft.resp.errors import ReplyError
 
 Command: TypeAlias = list[bytes | int]
 
@@ -104,6 +107,31 @@ def divided(args: list[bytes]) -> Iterator[Command]:
         yield from _in_parts(args, start, step)
     else:
         yield [*args]
+
+
+def name_of(command: Command) -> str:
+    """Return the name of a command, for messages."""
+    name = command[0]
+    assert isinstance(name, bytes), "a command begins with its name"
+    return repr(name[:50].upper())[2:-1]
+
+
+def keys_named(database: int, args: list[bytes]) -> list[tuple[int | None, bytes]]:
+    """Return the keys of a command, with their databases."""
+    name = args[0].upper()
+    definition = KEYSPACE.lookup(name)
+    if definition is not None and definition.subcommands and len(args) > 1:
+        definition = definition.subcommands.get(args[1].upper())
+    if definition is None or len(args) < definition.args_min:
+        return []
+    if name == b"MOVE":
+        return [(database, args[1]), (as_integer(args[2]), args[1])]
+    if name == b"COPY" and b"DB" in (options := [arg.upper() for arg in args[3:-1]]):
+        return [(database, args[1]), (as_integer(args[4 + options.index(b"DB")]), args[2])]
+    try:
+        return [(database, key) for key in keys_of(definition, args)]
+    except ReplyError:
+        return []  # The cluster refuses the command, too.
 
 
 def _xadd(args: list[bytes]) -> Iterator[Command]:

@@ -71,6 +71,8 @@ class Exported(msgspec.Struct):
     """What was written."""
 
     version: int = REDIS_7_0
+    time_ms: int = 0
+    """The Unix time of the state. What has expired by then is left out."""
     keys: int = 0
     hashes_without_ttls: int = 0
     """Hashes whose fields have lost their TTLs."""
@@ -106,11 +108,12 @@ def export(
     ctx = Context(keyspace, random.Random())
     ctx.now_ms = ctx.log_time_ms = time_ms
     exported = _survey(ctx, keyspace, newest)
+    exported.time_ms = ctx.unix_time.from_log(time_ms)
     writer = RdbWriter(file, exported.version)
     if not is_valkey(exported.version):
         writer.field(b"redis-ver", exported.server.removeprefix("Redis ").encode() + b".0")
     writer.field(b"respraft-ver", VERSION.encode())
-    writer.field(b"ctime", b"%d" % (ctx.unix_time.from_log(time_ms) // 1000))
+    writer.field(b"ctime", b"%d" % (exported.time_ms // 1000))
     for code in library_codes(keyspace.libraries):
         writer.library(code)
     for number in range(DATABASES):

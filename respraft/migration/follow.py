@@ -39,7 +39,8 @@ class Follower:
         self._source = Connection(source)
         self._replica = replica
         self._importer = importer
-        self._applied = replica.offset
+        self._applied = self.offset = replica.offset
+        """How far the stream was read."""
         self._requests = hiredis.Reader()
         # When Redis had sent how many bytes. The first look is to be caught up with as well.
         self._looks = deque([(time.monotonic(), self._source_offset())])
@@ -63,12 +64,7 @@ class Follower:
         """
         looked_s = 0.0
         while True:
-            data = self._replica.stream.read(READ_BYTES, LOOK_S)
-            self._requests.feed(data)
-            while (request := self._requests.gets()) is not False:
-                self._applied += len(packed(request))
-                self._importer.execute(request)
-            if not data or time.monotonic() - looked_s >= LOOK_S:
+            if not self._execute(READ_BYTES) or time.monotonic() - looked_s >= LOOK_S:
                 self._importer.target.finish()
                 behind_s = self._behind_s()
                 self._looks.append((time.monotonic(), self._source_offset()))
@@ -76,6 +72,22 @@ class Follower:
                 behind = max(0, offset - self._applied)
                 if is_done(behind, behind_s):
                     return behind
+
+    def follow_to(self, offset: int) -> None:
+        """Execute the commands up to a replication offset, and no others. Raises ServerFailed."""
+        while self.offset < offset:
+            self._execute(min(READ_BYTES, offset - self.offset))
+        self._importer.target.finish()
+
+    def _execute(self, bytes_max: int) -> bool:
+        """Send the next commands. Tell whether any bytes have come."""
+        data = self._replica.stream.read(bytes_max, LOOK_S)
+        self.offset += len(data)
+        self._requests.feed(data)
+        while (request := self._requests.gets()) is not False:
+            self._applied += len(packed(request))
+            self._importer.execute(request)
+        return bool(data)
 
     def _behind_s(self) -> float:
         """Return the replication lag in seconds; 0 if the cluster has what Redis had at the last poll."""

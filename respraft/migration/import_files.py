@@ -1,21 +1,19 @@
 """Imports an RDB file, an AOF, or a directory with a manifest. All is checked before anything changes."""
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from respraft.commands.registry import KEYSPACE
 from respraft.config.values import ConfigError
-from respraft.engine.definition import keys_of
 from respraft.keyspace.record import DATABASES
-from respraft.migration.held_ttls import HeldTtls
+from respraft.migration.commands import keys_named
 from respraft.migration.importer import Importer, selected
 from respraft.migration.target import Target
 from respraft.rdb.aof import MANIFEST_BYTES_MAX, files_of_manifest, read_commands
 from respraft.rdb.file_reader import MAGIC, RdbReader
-from respraft.rdb.primitives import BadValue, as_integer
-from respraft.resp.errors import ReplyError
+from respraft.rdb.primitives import BadValue
 
 Advance = Callable[[int], object]
 
@@ -64,11 +62,7 @@ def check(path: Path, advance: Advance) -> Checked:
         file.seek(0)
         if head.startswith(MAGIC):
             reader = RdbReader(file, size)
-            for _ in reader.items():
-                if reader.position - position >= 1 << 20:
-                    advance(reader.position - position)
-                    position = reader.position
-            advance(reader.position - position)
+            deque(reader.items(advance), 0)
             position = reader.position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
@@ -79,12 +73,12 @@ def check(path: Path, advance: Advance) -> Checked:
     return checked
 
 
+def has_commands(files: list[Checked]) -> bool:
+    return any(file.commands_at < file.size for file in files)
+
+
 def import_files(files: list[Checked], importer: Importer, advance: Advance) -> None:
     """Import files that were checked. Raises ServerFailed."""
-    target = importer.target
-    if any(file.commands_at < file.size for file in files):
-        importer.held = HeldTtls()
-        _delete_named_keys(files, target)
     for file in files:
         if file.commands_at:
             with _opened(file.path) as opened:
@@ -92,13 +86,10 @@ def import_files(files: list[Checked], importer: Importer, advance: Advance) -> 
         importer.database = 0
         for args in _commands(file, advance):
             importer.execute(args)
-        target.finish()
-    if importer.held is not None:
-        importer.held.release(target)
-        importer.held = None
+        importer.target.finish()
 
 
-def _delete_named_keys(files: list[Checked], target: Target) -> None:
+def delete_named_keys(files: list[Checked], target: Target) -> None:
     """Delete the keys that the commands name. INCR or RPUSH would add to what the cluster has."""
     filled = {number for number in range(DATABASES) if target.read(number, [[b"DBSIZE"]]) != [0]}
     for file in files if filled else ():
@@ -106,28 +97,10 @@ def _delete_named_keys(files: list[Checked], target: Target) -> None:
         for args in _commands(file, lambda _size: None):
             if args[0].upper() == b"SELECT":
                 database = selected(args)
-            for number, key in _keys(database, args):
+            for number, key in keys_named(database, args):
                 if number is not None and number in filled:
                     target.send(number, [b"DEL", key], ordered=False)
     target.finish()
-
-
-def _keys(database: int, args: list[bytes]) -> list[tuple[int | None, bytes]]:
-    """Return the keys of a command, with their databases."""
-    name = args[0].upper()
-    definition = KEYSPACE.lookup(name)
-    if definition is not None and definition.subcommands and len(args) > 1:
-        definition = definition.subcommands.get(args[1].upper())
-    if definition is None or len(args) < definition.args_min:
-        return []
-    if name == b"MOVE":
-        return [(database, args[1]), (as_integer(args[2]), args[1])]
-    if name == b"COPY" and b"DB" in (options := [arg.upper() for arg in args[3:-1]]):
-        return [(database, args[1]), (as_integer(args[4 + options.index(b"DB")]), args[2])]
-    try:
-        return [(database, key) for key in keys_of(definition, args)]
-    except ReplyError:
-        return []  # The cluster refuses the command, too.
 
 
 def _commands(file: Checked, advance: Advance) -> Iterator[list[bytes]]:

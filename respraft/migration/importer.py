@@ -7,12 +7,11 @@ import io
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from respraft.keyspace.record import DATABASES
 from respraft.migration.commands import Command, commands_of, divided
-from respraft.migration.held_ttls import HeldTtls
-from respraft.migration.target import Target
+from respraft.migration.omissions import Omissions
 from respraft.rdb.dump import unseal, version_of
 from respraft.rdb.file_format import Code
 from respraft.rdb.file_reader import (
@@ -37,21 +36,48 @@ _NO_DATA: Final = frozenset({b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH"
 """Nobody reads the copy between the commands of a transaction. And one refused command would refuse the
 others, too."""
 
-_NO_DATABASE: Final = f"in a database above {DATABASES - 1}"
+NO_DATABASE: Final = f"in a database above {DATABASES - 1}"
+
+
+_WITHOUT_KEYS: Final = frozenset({b"FUNCTION", b"SCRIPT"})
+
+
+class Destination(Protocol):
+    """Where the commands of an import go."""
+
+    omissions: Omissions
+
+    def send(
+        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+    ) -> None:
+        """Send a command, with `finish` at the latest.
+
+        Args:
+            database: Of the command.
+            command: It is noted among the omissions if it fails.
+            ordered: It keeps its place among the other ordered commands.
+            held: It may find or leave a key whose TTL has ended.
+            counts_as: KEYS, COMMANDS or nothing.
+        """
+
+    def finish(self) -> None:
+        """Wait until all commands are executed."""
 
 
 class Importer:
     """All methods raise ServerFailed if the node does not work."""
 
-    def __init__(self, target: Target, scratch: Path | None = None) -> None:
+    def __init__(
+        self, target: Destination, scratch: Path | None = None, *, keeps_expired: bool = False
+    ) -> None:
         """Begin an import. Large streams wait in the directory `scratch`."""
         self.target = target
         self.expired = 0
         """Keys of the RDB file whose TTL had ended."""
         self.database = 0
         """Of the next command."""
-        self.held: HeldTtls | None = None
-        """With this, no key expires during the import."""
+        self.keeps_expired = keeps_expired
+        """Keys whose TTL has ended are imported, too, because commands follow that may renew them."""
         self._scratch = scratch
 
     def load(self, file: RdbReader, advance: Callable[[int], object] = lambda _size: None) -> None:
@@ -64,9 +90,9 @@ class Importer:
         Raises:
             BadValue: The file is damaged. What comes before the damage may be imported.
         """
-        target, position = self.target, 0
-        now_ms = 0 if self.held else time.time_ns() // 1_000_000
-        for item in file.items():
+        target = self.target
+        now_ms = 0 if self.keeps_expired else time.time_ns() // 1_000_000
+        for item in file.items(advance):
             match item:
                 case Entry() if 0 < item.expire_at <= now_ms:
                     self.expired += 1
@@ -78,12 +104,8 @@ class Importer:
                     target.send(0, [b"SCRIPT", b"LOAD", body], ordered=False)
                 case Unknown(name):
                     target.omissions.add(name)
-            if file.position - position >= 1 << 20:
-                advance(file.position - position)
-                position = file.position
         target.finish()
         self.database = file.stream_database
-        advance(file.position - position)
 
     def execute(self, args: list[bytes]) -> None:
         """Send a command that the source has executed."""
@@ -93,21 +115,20 @@ class Importer:
         if name == b"SELECT":
             self.database = selected(args)
         elif self.database >= DATABASES and name not in (b"FLUSHALL", b"FUNCTION", b"SCRIPT", b"SWAPDB"):
-            self.target.omissions.add(f"command {_NO_DATABASE}", self.database, b"".join(args[1:2]))
+            self.target.omissions.add(f"command {NO_DATABASE}", self.database, b"".join(args[1:2]))
         elif name in (b"RESTORE", b"RESTORE-ASKING") and len(args) >= 4:
             try:
                 self._create(_restored(self.database, args), COMMANDS)
             except BadValue as error:
                 self.target.omissions.add("RESTORE that cannot be read", self.database, args[1], str(error))
         else:
-            self._send(
-                self.database if self.database < DATABASES else 0, divided(args), COMMANDS, ordered=True
-            )
+            database = self.database if self.database < DATABASES else 0
+            self._send(database, divided(args), COMMANDS, ordered=True, held=name not in _WITHOUT_KEYS)
 
     def _create(self, entry: Entry, counts_as: str) -> None:
         omissions, value = self.target.omissions, entry.value
         if entry.database >= DATABASES:
-            omissions.add(f"key {_NO_DATABASE}", entry.database, entry.key)
+            omissions.add(f"key {NO_DATABASE}", entry.database, entry.key)
         elif isinstance(value, Unknown):
             omissions.add(value.name, entry.database, entry.key)
         else:
@@ -118,12 +139,14 @@ class Importer:
             if counts_as == KEYS and isinstance(value, Text | Whole):
                 commands = list(commands)
                 is_one = len(commands) == 1
-            self._send(entry.database, commands, counts_as, ordered=not is_one)
+            held = not is_one or entry.expire_at != 0
+            self._send(entry.database, commands, counts_as, ordered=not is_one, held=held)
 
-    def _send(self, database: int, commands: Iterable[Command], counts_as: str, *, ordered: bool) -> None:
+    def _send(
+        self, database: int, commands: Iterable[Command], counts_as: str, *, ordered: bool, held: bool
+    ) -> None:
         for command in commands:
-            sent = command if self.held is None else self.held.postponed(command)
-            self.target.send(database, sent, ordered=ordered, counts_as=counts_as)
+            self.target.send(database, command, ordered=ordered, held=held, counts_as=counts_as)
             counts_as = ""
 
 
@@ -140,9 +163,14 @@ def _restored(database: int, args: list[bytes]) -> Entry:
     expire_at = as_integer(args[2]) or 0
     if expire_at and b"ABSTTL" not in map(bytes.upper, args[4:]):
         expire_at += time.time_ns() // 1_000_000
-    data = unseal(args[3], any_version=True)
+    return restored(database, args[1], expire_at, args[3])
+
+
+def restored(database: int, key: bytes, expire_at: int, payload: bytes) -> Entry:
+    """Return the entry with the value in a reply of DUMP. Raises BadValue."""
+    data = unseal(payload, any_version=True)
     reader = FileReader(io.BytesIO(data), len(data))
     byte, metadata = reader.byte(), None
     if byte == Code.KEY_METADATA:
         metadata, byte = Unknown(skip_key_metadata(reader)), reader.byte()
-    return Entry(database, args[1], expire_at, read_value(reader, byte, version_of(args[3])), metadata)
+    return Entry(database, key, expire_at, read_value(reader, byte, version_of(payload)), metadata)

@@ -28,12 +28,13 @@ _LINE_BYTES_MAX: Final = 1000
 
 
 class Replica:
-    def __init__(self, server: Server, directory: Path) -> None:
+    def __init__(self, server: Server, directory: Path, *, follows: bool = True) -> None:
         """Connect and ask for the data.
 
         Args:
             server: The Redis server.
             directory: For the files.
+            follows: False: only the RDB file is wanted.
 
         Raises:
             ServerFailed: The server cannot be reached, or refuses replicas.
@@ -44,7 +45,7 @@ class Replica:
         """The replication stream that follows it."""
         self._server = server
         self._rest = b""  # Was received, and not used yet.
-        self._stopping = False
+        self._stopping = not follows
         self._connection = Connection(server)
         reply = self._begin("?", -1)
         if reply[0] != "+FULLRESYNC":
@@ -86,6 +87,8 @@ class Replica:
         try:
             self._receive_file()
             self.file.close()
+            if self._stopping:
+                self._connection.close()
             while not self._stopping:
                 try:
                     self._receive_stream()

@@ -12,7 +12,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from respraft.migration.commands import Command
+from respraft.migration.commands import Command, name_of
+from respraft.migration.late_writes import LateWrites
 from respraft.migration.omissions import Omissions
 from respraft.net.client import Connection, ServerError, ServerFailed, packed
 
@@ -36,7 +37,7 @@ ABSENT_S: Final = 30.0
 _PATIENCE_S: Final = {"BUSY": BUSY_S, "CLUSTERDOWN": ABSENT_S, "LOADING": ABSENT_S}
 """Errors that say that the command was not executed, and that pass."""
 
-_ENDS: Final = frozenset({"NOAUTH", "NOCLUSTER", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
+_ENDS: Final = frozenset({"NOAUTH", "NOCLUSTER", "NOIMPORT", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
 """Errors that say something about the node and not about the command. The next command would fail, too."""
 
 _MULTI: Final = packed([b"MULTI"])
@@ -75,6 +76,10 @@ class Target:
         """How many commands the node has executed, by their `counts_as`."""
         self.is_touched = False
         """Whether any write was sent."""
+        self.wrapper: Command = []
+        """Stands in front of the commands whose keys are held (`hold.py`)."""
+        self.late_writes: LateWrites | None = None
+        """Gets each command that the node has executed."""
         self._connection = connection
         self._open = {ordered: _Batch(ordered=ordered) for ordered in (False, True)}
         self._in_flight: _Batch | None = None
@@ -84,12 +89,15 @@ class Target:
         )  # The user may lack the permission.
         self._argument_bytes_max = int(limit[1]) if isinstance(limit, list) and limit else ARGUMENT_BYTES_MAX
 
-    def send(self, database: int, command: Command, *, ordered: bool, counts_as: str = "") -> None:
-        """Send a command, with `finish` at the latest. Only ordered commands keep their order."""
-        step = _Step(database, command, packed(command), counts_as)
+    def send(
+        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+    ) -> None:
+        """See `Destination.send`."""
+        step = _Step(database, command, packed(self.wrapper + command if held else command), counts_as)
         most = self._argument_bytes_max
         if len(step.data) > most and any(isinstance(arg, bytes) and len(arg) > most for arg in command):
-            self._refused(step, f"it has an element of more than {most} bytes. Raise client.bulk_bytes_max")
+            reason = f"it has an element of more than {most} bytes. Raise client.bulk_bytes_max"
+            self.omissions.add_refused(database, command, reason)
             return
         # A payload may have an element in every two bytes.
         arguments = len(step.data) // 2 if command[0] == b"RESTORE" else len(command)
@@ -110,7 +118,7 @@ class Target:
         self._settle()
 
     def read(self, database: int, commands: Sequence[Command]) -> list[Any]:
-        """Return the replies to some reads, after all that was sent."""
+        """Return the replies to some commands that can be repeated, after all that was sent."""
         self.finish()
         batch = _Batch(ordered=False, steps=[_Step(database, each, packed(each), "") for each in commands])
         began_s = time.monotonic()
@@ -125,6 +133,16 @@ class Target:
             if not self._is_passing(*errors[0], began_s):
                 raise self._failure(*errors[0])
             time.sleep(RETRY_S)
+
+    def ask(self, command: Command) -> Any:
+        """Return the reply to a command without keys, after all that was sent. An error is returned, too."""
+        self.finish()
+        began_s = time.monotonic()
+        while isinstance(reply := self._connection.ask(command), ServerError):
+            if time.monotonic() - began_s >= _PATIENCE_S.get(str(reply).partition(" ")[0], 0):
+                break
+            time.sleep(RETRY_S)
+        return reply
 
     def _flush(self, *, ordered: bool) -> None:
         batch = self._open[ordered]
@@ -182,10 +200,12 @@ class Target:
         for step, reply in zip(steps, replies, strict=True):
             if not isinstance(reply, ServerError):
                 self.done[step.counts_as] += 1
+                if self.late_writes is not None:
+                    self.late_writes.note(step.database, step.command, time.time_ns() // 1_000_000)
             elif self._is_passing(step, reply, began_s):
                 again.append(step)
             else:
-                self._refused(step, str(reply))
+                self.omissions.add_refused(step.database, step.command, str(reply))
         return again
 
     def _transmit(self, batch: _Batch) -> None:
@@ -220,17 +240,4 @@ class Target:
         return code in _PATIENCE_S
 
     def _failure(self, step: _Step, error: ServerError) -> ServerFailed:
-        return ServerFailed(f"{self._connection.server.address} refuses {_name(step.command)}: {error}")
-
-    def _refused(self, step: _Step, reason: str) -> None:
-        command = step.command
-        name = _name(command)
-        key = command[2 if name in ("XGROUP", "BITOP", "MSETEX") else 1 :][:1]
-        shown = key[0] if key and isinstance(key[0], bytes) else b""
-        self.omissions.add(f"{name}, which the cluster has refused", step.database, shown, reason)
-
-
-def _name(command: Command) -> str:
-    name = command[0]
-    assert isinstance(name, bytes), "a command begins with its name"
-    return repr(name[:50].upper())[2:-1]
+        return ServerFailed(f"{self._connection.server.address} refuses {name_of(step.command)}: {error}")

@@ -253,12 +253,21 @@ class RdbReader:
         """How many bytes of the file were read."""
         return self._reader.position
 
-    def items(self) -> Iterator[Item]:
-        """Yield everything in the file. Raises BadValue with the offset if it is damaged, as parts do."""
+    def items(self, advance: Callable[[int], object] = lambda _size: None) -> Iterator[Item]:
+        """Yield everything in the file. Raises BadValue with the offset if it is damaged, as parts do.
+
+        `advance` gets the number of bytes that were read since its last call.
+        """
+        reader, told = self._reader, 0
         try:
-            yield from self._items()
+            for item in self._items():
+                yield item
+                if reader.position - told >= READ_BYTES:
+                    advance(reader.position - told)
+                    told = reader.position
         except BadValue as error:
             raise self._located(error) from None
+        advance(reader.position - told)
 
     def _items(self) -> Iterator[Item]:
         reader = self._reader

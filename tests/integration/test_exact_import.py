@@ -1,5 +1,6 @@
 """An import copies everything, or says what it has left out."""
 
+import contextlib
 import signal
 import subprocess
 import sys
@@ -10,6 +11,10 @@ from typing import Any, Final
 import pytest
 import redis
 
+from respraft.migration.hold import Hold
+from respraft.migration.target import Target
+from respraft.net.client import Connection, ServerFailed, packed, parse_server
+from tests.compat.moving.move import move
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, done, refused, respraft
@@ -29,6 +34,7 @@ def place(shared_cluster: Cluster) -> str:
     """The address of an empty cluster."""
     with shared_cluster.wait_for_features().client(1) as client:
         client.flushall()
+        client.function_flush()
     return address(shared_cluster, 1)
 
 
@@ -238,9 +244,61 @@ def test_an_aof_is_imported_whole_and_again(place: str, tmp_path: Path) -> None:
     for path in (directory, tmp_path / "one.aof"):
         done("import", path, place)
         assert contents(port(place)) == expected
+    assert done("import", "--verify", directory, place).endswith(": no difference.\n")
     assert "only a part of an AOF" in refused("import", base, place)
     later.write_bytes(later.read_bytes()[:-3])
     assert f"{later}: at offset " in refused("import", directory, place)
+
+
+@pytest.mark.requires_tool(REDIS_8)
+def test_a_busy_server_moves_in_and_out_without_a_difference(
+    place: str, shared_cluster: Cluster, tmp_path: Path
+) -> None:
+    assert move(REDIS_8, shared_cluster, tmp_path, keys=100, steps=5, ttl_ms=200).differences == []
+
+
+def test_the_status_shows_a_hold_and_the_importer_notices_its_end(
+    place: str, shared_cluster: Cluster
+) -> None:
+    server = parse_server(place)
+    with Connection(server) as connection, shared_cluster.client(1) as client:
+        target = Target(connection)
+        with contextlib.closing(Hold(server, target)) as hold:
+            assert client.info("raft")["raft_imports"] >= 1
+            assert "Only the source expires" in " ".join(respraft("status", place).stdout.split())
+            client.execute_command("RAFT.IMPORT", "END", target.wrapper[-1])
+            for step in (hold.confirm, hold.end):
+                with pytest.raises(ServerFailed, match="NOIMPORT"):
+                    step()
+
+
+def test_a_user_who_cannot_hold_ttls_is_told_which_keys_may_be_lost(
+    place: str, shared_cluster: Cluster, tmp_path: Path
+) -> None:
+    with shared_cluster.client(1) as client:
+        client.execute_command("ACL", "SETUSER", "writer", "on", ">secret", "~*", "+@all", "-@admin")
+    lines = ("SET lost 1 PXAT 1000", "PERSIST lost", "SET gone 1 PXAT 1000", "DEL gone", "SET kept 1")
+    (tmp_path / "a.aof").write_bytes(b"".join([packed(line.split()) for line in lines]))
+    ended = respraft("import", "--user", "writer", tmp_path / "a.aof", place, REDISCLI_AUTH="secret")
+    assert ended.returncode == 3 and "+raft.import" in ended.stderr
+    assert ended.stdout.endswith("before the source's last write\n  'lost' in database 0\n")
+
+
+def test_verify_lists_differences_and_changes_nothing(place: str, tmp_path: Path) -> None:
+    with redis_server(tmp_path, *AT_ONCE) as source, raw(port(place)) as copy:
+        source.mset({"same": 1, "changed": 1, "deleted": 1})
+        text = done("import", "--verify", "--until-equal", url(source), place)
+        assert text.endswith("The copy is up to date.\nCompared 3 keys of the source: no difference.\n")
+        copy.pipeline().incr("changed").rename("deleted", "added").execute()
+        before = contents(port(place))
+        ended = respraft("import", "--verify", url(source), place)
+    assert ended.returncode == 3 and contents(port(place)) == before
+    assert ended.stdout == (
+        "Found 1: key that only the cluster has\n  'added' in database 0\n"
+        "Found 1: key with another value\n  'changed' in database 0\n"
+        "Found 1: key that only the source has\n  'deleted' in database 0\n"
+        "Compared 3 keys of the source: 3 differences.\n"
+    )
 
 
 def test_passwords_stay_where_they_belong(place: str, shared_cluster: Cluster, tmp_path: Path) -> None:

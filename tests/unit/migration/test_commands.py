@@ -3,7 +3,6 @@
 import pytest
 
 from respraft.migration.commands import TEXT_BYTES_MAX, Command, divided
-from respraft.migration.held_ttls import DELAY_MS, HeldTtls
 from respraft.rdb.file_reader import PART_ELEMENTS
 from respraft.resp.errors import ReplyError
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
@@ -45,23 +44,3 @@ def test_an_entry_keeps_its_id_and_its_idempotent_id(idempotent: str, options: s
     for part in divided(f"xadd k {idempotent} {options} {NOON_MS}-7 f v".encode().split()):
         assert not isinstance(keyspace.run(as_bytes(part)), ReplyError)
     assert (keyspace(f"XADD k {idempotent} * f v"), keyspace("XLEN k")) == (b"%d-7" % NOON_MS, length)
-
-
-@pytest.mark.parametrize(
-    ("line", "expected"),
-    [
-        ("set k PXAT pxat 7000", "set k PXAT PXAT {}"),
-        ("SET k v IFEQ pxat EXAT 7", "SET k v IFEQ pxat PXAT {}"),
-        ("SET k v KEEPTTL", "SET k v KEEPTTL"),
-        ("expireat k 7 GT", "PEXPIREAT k {} GT"),
-        ("MSETEX 1 pxat 5 PXAT 7000", "MSETEX 1 pxat 5 PXAT {}"),
-        ("HSETEX k FNX PXAT 7000 FIELDS 1 f v", "HSETEX k FNX PXAT {} FIELDS 1 f v"),
-        ("HSETEX k FIELDS 1 PXAT 5", "HSETEX k FIELDS 1 PXAT 5"),
-        ("RESTORE k 0 payload ABSTTL", "RESTORE k 0 payload ABSTTL"),
-        ("PEXPIREAT k 9223372036854775807", "PEXPIREAT k 9223372036854775807"),
-        ("RPUSH k a PXAT 5", "RPUSH k a PXAT 5"),
-    ],
-)
-def test_only_expire_times_are_postponed(line: str, expected: str) -> None:
-    later = HeldTtls().postponed([*line.encode().split()])
-    assert b" ".join(as_bytes(later)).decode() == expected.format(DELAY_MS + 7000)
