@@ -113,6 +113,7 @@ class _Import:
 
     def import_and_verify(self, source: Server | None, export: Export) -> int:
         """Import a running server, or else the files. Verify if the arguments say so."""
+        self._importer.compat = self.target.compat()
         imported = self._import_files() if source is None else self._follow(source)
         if self._hold is not None:
             self._hold.end()

@@ -14,7 +14,7 @@ from msgspec import msgpack
 from respraft.commands.registry import KEYSPACE
 from respraft.commands.streams import iid_of
 from respraft.engine.definition import keys_of
-from respraft.rdb.dump import seal
+from respraft.rdb.dump import seal, unseal
 from respraft.rdb.file_reader import (
     PART_ELEMENTS,
     WHOLE_BYTES_MAX,
@@ -25,8 +25,8 @@ from respraft.rdb.file_reader import (
     Text,
     Whole,
 )
-from respraft.rdb.primitives import as_integer
-from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
+from respraft.rdb.primitives import Reader, as_integer
+from respraft.rdb.streams import FORM_7_2, GroupValue, StreamValue, decode_stream, encode_stream
 from respraft.rdb.values import Kind, Value, version_for
 from respraft.resp.errors import ReplyError
 
@@ -107,6 +107,16 @@ def divided(args: list[bytes]) -> Iterator[Command]:
         yield from _in_parts(args, start, step)
     else:
         yield [*args]
+
+
+def without_active_times(command: Command) -> Command:
+    """Return a RESTORE of a stream of Redis 7.2 in the form of Redis 7.0. Other commands stay."""
+    payload = command[3] if command[0] == b"RESTORE" else None
+    if not isinstance(payload, bytes) or payload[0] != FORM_7_2:
+        return command
+    stream = decode_stream(Reader(unseal(payload, any_version=True)[1:], lambda _elements: None), FORM_7_2)
+    data = encode_stream(stream)
+    return [*command[:3], seal(data, version_for(data)), *command[4:]]
 
 
 def name_of(command: Command) -> str:

@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final, Protocol
 
+from respraft.compat import CURRENT
 from respraft.keyspace.record import DATABASES
-from respraft.migration.commands import Command, commands_of, divided
+from respraft.migration.commands import Command, commands_of, divided, without_active_times
 from respraft.migration.omissions import Omissions
 from respraft.rdb.dump import unseal, version_of
 from respraft.rdb.file_format import Code
@@ -78,6 +79,8 @@ class Importer:
         """Of the next command."""
         self.keeps_expired = keeps_expired
         """Keys whose TTL has ended are imported, too, because commands follow that may renew them."""
+        self.compat = CURRENT
+        """The switches of the cluster."""
         self._scratch = scratch
 
     def load(self, file: RdbReader, advance: Callable[[int], object] = lambda _size: None) -> None:
@@ -145,7 +148,7 @@ class Importer:
     def _send(
         self, database: int, commands: Iterable[Command], counts_as: str, *, ordered: bool, held: bool
     ) -> None:
-        for command in commands:
+        for command in commands if self.compat.newer_payloads else map(without_active_times, commands):
             self.target.send(database, command, ordered=ordered, held=held, counts_as=counts_as)
             counts_as = ""
 

@@ -7,11 +7,13 @@ and execute later ones, so a repeated command would change its place. There are 
 - *Ordered* commands are a transaction. The node executes all of them or none.
 """
 
+import re
 import time
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from respraft.compat import CURRENT, Compat, at_level
 from respraft.migration.commands import Command, name_of
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.omissions import Omissions
@@ -143,6 +145,12 @@ class Target:
                 break
             time.sleep(RETRY_S)
         return reply
+
+    def compat(self) -> Compat:
+        """Return the switches of the cluster; the newest if the user may not ask."""
+        reply = self.ask([b"INFO", b"raft"])
+        level = re.search(rb"raft_feature_level:(\d+)", reply) if isinstance(reply, bytes) else None
+        return CURRENT if level is None else at_level(int(level[1]))
 
     def _flush(self, *, ordered: bool) -> None:
         batch = self._open[ordered]

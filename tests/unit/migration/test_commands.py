@@ -1,9 +1,12 @@
-"""Large commands are divided without changing their effect, and expire times are postponed."""
+"""Large commands are divided without changing their effect, and fit the level of the cluster."""
 
 import pytest
 
-from respraft.migration.commands import TEXT_BYTES_MAX, Command, divided
+from respraft.migration.commands import TEXT_BYTES_MAX, Command, divided, without_active_times
+from respraft.rdb.dump import seal
 from respraft.rdb.file_reader import PART_ELEMENTS
+from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
+from respraft.rdb.values import version_for
 from respraft.resp.errors import ReplyError
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 
@@ -44,3 +47,14 @@ def test_an_entry_keeps_its_id_and_its_idempotent_id(idempotent: str, options: s
     for part in divided(f"xadd k {idempotent} {options} {NOON_MS}-7 f v".encode().split()):
         assert not isinstance(keyspace.run(as_bytes(part)), ReplyError)
     assert (keyspace(f"XADD k {idempotent} * f v"), keyspace("XLEN k")) == (b"%d-7" % NOON_MS, length)
+
+
+def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
+    group = GroupValue(b"group", bytes(16), 0, [], {b"reader": NOON_MS}, (), {b"reader": NOON_MS - 1})
+    data = encode_stream(StreamValue([], 0, bytes(16), bytes(16), bytes(16), 0, [group]), keeps_active=True)
+    restore: Command = [b"RESTORE", b"k", 0, seal(data, version_for(data))]
+    keyspace = Keyspace()
+    keyspace.machine.use_level(2)
+    assert isinstance(keyspace.run(as_bytes(restore)), ReplyError)
+    keyspace.run(as_bytes(without_active_times(restore)))
+    assert keyspace("XGROUP CREATECONSUMER k group reader") == 0
