@@ -4,9 +4,13 @@ Three nodes serve a job queue, sessions with TTLs and a sliding-window limiter a
 elements come and go, and their number stays the same. So latency, processor time, memory and disk must stay
 the same, too. The first half of the run is for warming up. A figure is flat if the last quarter is not much
 above the third one. The exit status is 1 if a figure grows, or if the cluster does not keep up with the rate.
+
+On a shared host, p99 follows the pauses of the disk and of the processors. So the table also has p99 of a
+bare fsync beside the cluster. It is not judged.
 """
 
 import argparse
+import math
 import os
 import random
 import statistics
@@ -14,9 +18,10 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +35,7 @@ SAMPLE_S: Final = 2.0
 PERIODS: Final = 8
 """Rows of the table."""
 RATE_SHARE_MIN: Final = 0.95
+PROBES_PER_S: Final = 20
 MIB: Final = 1 << 20
 
 BACKLOG: Final = 2000
@@ -92,6 +98,12 @@ def limiter(client: redis.Redis, draw: random.Random, number: int) -> None:
 OPERATIONS: Final[Sequence[Operation]] = (job, session, limiter)
 
 
+def fsync(descriptor: int, _client: redis.Redis, draw: random.Random, _number: int) -> None:
+    """Append to a file and sync it, without the cluster."""
+    os.write(descriptor, draw.randbytes(200))
+    os.fdatasync(descriptor)
+
+
 class Load(threading.Thread):
     """One client that repeats an operation at a fixed rate. A pause of the cluster is not made up for.
 
@@ -109,7 +121,7 @@ class Load(threading.Thread):
     def run(self) -> None:
         """Work until told to stop. Any error ends the thread, and so the run."""
         draw, number, due_s = random.Random(0), 0, time.monotonic()
-        gaps = random.Random(self._operation.__name__)
+        gaps = random.Random(getattr(self._operation, "__name__", ""))
         with self._client as client:
             while not self._stopping.wait(max(0, due_s - time.monotonic())):
                 begin_s = time.monotonic()
@@ -125,6 +137,7 @@ class Sample:
     seconds: float
     latencies: list[list[float]]
     """For each of `OPERATIONS`."""
+    fsyncs: list[float]
     cpu_s: float
     memory_bytes: int
     disk_bytes: int
@@ -148,8 +161,8 @@ def _median_ms(place: int) -> Callable[[Sequence[Sample]], float]:
     return lambda samples: 1000 * statistics.median(s for each in samples for s in each.latencies[place])
 
 
-def _p99_ms(samples: Sequence[Sample]) -> float:
-    latencies = sorted(s for each in samples for of_one in each.latencies for s in of_one)
+def _p99_ms(seconds: Iterable[float]) -> float:
+    latencies = sorted(seconds)
     return 1000 * latencies[len(latencies) * 99 // 100]
 
 
@@ -163,7 +176,10 @@ def _rate(samples: Sequence[Sample]) -> float:
 
 FIGURES: Final = (
     *(Figure(f"{each.__name__} p50 ms", _median_ms(at), 0.15, 0.1) for at, each in enumerate(OPERATIONS)),
-    Figure("p99 ms", _p99_ms, 0.25, 2),
+    Figure(
+        "p99 ms", lambda samples: _p99_ms(s for x in samples for one in x.latencies for s in one), 0.25, 2
+    ),
+    Figure("fsync p99 ms", lambda samples: _p99_ms(s for x in samples for s in x.fsyncs), 0, math.inf),
     Figure("CPU us/op", _cpu_us, 0.1, 0),
     Figure("memory MiB", lambda samples: statistics.mean(s.memory_bytes for s in samples) / MIB, 0.02, 1),
     Figure("disk MiB", lambda samples: statistics.mean(s.disk_bytes for s in samples) / MIB, 0.05, 1),
@@ -181,7 +197,7 @@ def disk_bytes(directory: Path) -> int:
 
 
 def measure(cluster: Cluster, loads: Sequence[Load], seconds: float) -> list[Sample]:
-    """Take samples for so long."""
+    """Take samples for so long. The last load is `fsync`."""
     samples: list[Sample] = []
     pids = [cluster.pid(node_id) for node_id in cluster.nodes]
     began_s = last_s = time.monotonic()
@@ -196,7 +212,9 @@ def measure(cluster: Cluster, loads: Sequence[Load], seconds: float) -> list[Sam
         now_s, cpu_s = time.monotonic(), cpu_seconds(pids)
         memory = max(map(cluster.rss_bytes, cluster.nodes))
         disk = max(disk_bytes(node.data) for node in cluster.nodes.values())
-        samples.append(Sample(now_s - last_s, latencies, cpu_s - last_cpu_s, memory, disk))
+        samples.append(
+            Sample(now_s - last_s, latencies[:-1], latencies[-1], cpu_s - last_cpu_s, memory, disk)
+        )
         last_s, last_cpu_s = now_s, cpu_s
         if sys.stderr.isatty():
             print(f"\r{now_s - began_s:.0f} of {seconds:.0f} s", end="\r", file=sys.stderr)
@@ -236,6 +254,7 @@ def main() -> int:
     with (
         tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-soak-") as home,
         Cluster(Path(home)) as cluster,
+        tempfile.TemporaryFile(dir=home) as file,
     ):
         print(examine(Path(home)), end="\n\n", flush=True)
         cluster.start().wait_for_features()
@@ -245,6 +264,7 @@ def main() -> int:
             Load(cluster.client(node_id, protocol=2), operation, options.rate, stopping)
             for node_id, operation in zip(cluster.nodes, OPERATIONS, strict=True)
         ]
+        loads.append(Load(cluster.client(1), partial(fsync, file.fileno()), PROBES_PER_S, stopping))
         for load in loads:
             load.start()
         try:
