@@ -165,6 +165,12 @@ class ClientConfig:
     """From 1 to 4999: when a long script has run for this many milliseconds, reads and writes get BUSY at
     once, as in Redis. Otherwise reads go on, and writes wait for `request_timeout_ms`."""
 
+    latency_tracking: bool = True
+    """Whether `INFO latencystats` shows percentiles of the time of each command."""
+
+    latency_percentiles: str = "50 99 99.9"
+    """The percentiles that it shows: numbers from 0 to 100, with spaces between them."""
+
     large_collection_elements: int = limit(1_000_000, 0, 1 << 40)
     """If a command uses a collection with more elements than this, the metrics and the log show it. It may be
     a queue without a consumer. 0: no limit.
@@ -273,6 +279,9 @@ class ClientConfig:
             raise ConfigError(
                 f'client.follower_role is {self.follower_role!r}; it must be "{MASTER}" or "{REPLICA}"'
             )
+        for word in self.latency_percentiles.split():
+            if not (word.isascii() and word.replace(".", "", 1).isdigit() and float(word) <= 100):
+                raise ConfigError(f"client.latency_percentiles has {word!r}; it takes numbers from 0 to 100")
         if not set(self.notify_keyspace_events) <= set(KEY_EVENT_LETTERS):
             raise ConfigError(
                 f"client.notify_keyspace_events is {self.notify_keyspace_events!r}; it must consist of the "

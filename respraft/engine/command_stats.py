@@ -106,6 +106,8 @@ class Meter:
         self.large: Final = LargeCollections()
         self.lookups: Final = Lookups()
         self.activity: Final = Activity()
+        self.expired_fields = 0
+        """Of hashes, since the start."""
         self.internal_errors = 0
         """Commands that have failed because of a defect of respraft."""
         self._logged_errors: set[tuple[str, str]] = set()

@@ -495,6 +495,7 @@ class Executor:
             self._keyspace.allow_writes(allowed=False)
         if self.context.effects.wanted:
             self.context.effects.add_expired(expired, revision)
+        self._meter.expired_fields += sum([sum(part.fields) for part in expired])
         return sum([len(part.keys) + len(part.hashes) for part in expired])
 
     # A turn of reads.

@@ -84,6 +84,8 @@ class Expired(NamedTuple):
     """Keys of hashes that have lost fields."""
     emptied: list[bytes]
     """Those hashes that had no other fields. They were deleted, too."""
+    fields: list[int]
+    """How many fields each of `hashes` has lost."""
 
 
 class Keyspace:
@@ -179,7 +181,7 @@ class Keyspace:
         """
         if self.imports.end_lapsed(time_ms):
             self._uncommitted = True
-        expired = [Expired([], [], []) for _ in self.databases]
+        expired = [Expired([], [], [], []) for _ in self.databases]
         for database, part in zip(self.databases, expired, strict=True):
             if database.next_expiry() <= time_ms and most > 0:
                 self._uncommitted = True
@@ -190,7 +192,8 @@ class Keyspace:
                 part.hashes.extend(hashes)
                 most -= len(keys)
                 for key in hashes:
-                    most -= remove_expired_fields(database, key, time_ms, revision, max(1, most))
+                    part.fields.append(remove_expired_fields(database, key, time_ms, revision, max(1, most)))
+                    most -= part.fields[-1]
                     if database.get(key) is None:
                         part.emptied.append(key)
         self.journal.clear()

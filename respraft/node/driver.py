@@ -113,6 +113,9 @@ class Driver:
         self._deliver = deliver
         self._report = report
         self._die = die
+        self.turns = 0
+        self.turns_s = 0.0
+        """How many turns there were since the start, and their time."""
         self._timings = Timings()
         self._awake = True  # A turn is due. Also True until `start`, so that no turn is scheduled.
         self._scheduled = False  # The loop will call `_next_pass`.
@@ -259,7 +262,10 @@ class Driver:
             self._states.flush(outcome.flush)
         for peer in outcome.snapshots:
             self._states.send(peer)
-        self._timings.turn_s.append(self._monotonic_s() - begin_s)
+        took_s = self._monotonic_s() - begin_s
+        self._timings.turn_s.append(took_s)
+        self.turns += 1
+        self.turns_s += took_s
         if outcome.again:
             self.wake()
         elif outcome.holding and not self._hold_timer:

@@ -12,12 +12,15 @@ finds the level in its log, its state or a snapshot, it stops.
 """
 
 from collections.abc import Mapping
-from typing import Protocol
+from typing import Final, Protocol
 
 from respraft.compat import FEATURE_LEVEL
-from respraft.raft.message import NodeId, Term
+from respraft.raft.message import NOBODY, NodeId, Term
 from respraft.raft.node import RaftNode
 from respraft.replica.payload import level_payload
+
+WAIT_TICKS: Final = 200
+"""How long a node that has caught up waits for the level of a new cluster. A member may have gone."""
 
 
 class UnsupportedLevel(Exception):
@@ -80,3 +83,29 @@ class LevelRaiser:
         if common > level and self._proposed != (core.term, common):
             self._proposed = (core.term, common)
             core.propose(level_payload(common))
+
+
+class LevelWait:
+    """Keeps the commands of a new node waiting until the cluster has the level that the node supports.
+
+    A new cluster begins at level 1, and its first leader raises the level at once. No client must see it
+    before that. Commands wait as if there were no leader, and the node is not ready.
+    """
+
+    def __init__(self, core: RaftNode, level_max: int) -> None:
+        """Create it for a node that supports `level_max`."""
+        self.active = False
+        """The server sets this if it starts without a state. Once false, it stays so."""
+        self._core = core
+        self._level_max = level_max
+        self._ticks = 0
+
+    def tick(self, level: int, applied_index: int, peers: Mapping[NodeId, Peer]) -> None:
+        """End the wait if the level is reached, or if it will not be reached soon."""
+        if not self.active:
+            return
+        core = self._core
+        if core.leader != NOBODY and 0 < core.commit_index <= applied_index:
+            self._ticks += 1
+        has_older_peer = any(peer.level < self._level_max for peer in peers.values())
+        self.active = level < self._level_max and not has_older_peer and self._ticks < WAIT_TICKS

@@ -80,14 +80,14 @@ class Reads:
         """
         return not self._leads and min(since_ms, self._barrier.fresh_ms) > self._led_ms
 
-    def ask(self, now_ms: float) -> None:
-        """Request a barrier if reads need one. Call this once per turn, before `answer`."""
+    def ask(self, leader: NodeId, now_ms: float) -> None:
+        """Request a barrier of `leader` if reads need one. Call this once per turn, before `answer`."""
         core = self._core
         leads = core.role is Role.LEADER
         if leads or self._leads:
             self._leads, self._led_ms = leads, now_ms
         self._stale = self._barrier.take_stale(now_ms)
-        number = self._barrier.ask(core.leader, core.term, now_ms)
+        number = self._barrier.ask(leader, core.term, now_ms)
         if number is None:
             return
         self._counters.barriers_asked += 1

@@ -33,6 +33,7 @@ from respraft.compat import Compat, at_level
 from respraft.config import Config
 from respraft.raft.message import (
     KIND_NORMAL,
+    NOBODY,
     Entry,
     Index,
     InstallSnapshot,
@@ -46,7 +47,7 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import Applier
 from respraft.replica.bootstrap import OLDER_RELEASE, Objection, PeerIdentity
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.replica.feature_level import LevelRaiser
+from respraft.replica.feature_level import LevelRaiser, LevelWait
 from respraft.replica.forwarding import Forwarding
 from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
@@ -136,6 +137,7 @@ class Replica:
         )
         self.fingerprints = self._applier.fingerprints
         self._level_raiser = LevelRaiser(core, identity.level)
+        self.level_wait = LevelWait(core, identity.level)
         self.wall_offset = WallOffset(core, self._applier)
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.
@@ -208,6 +210,7 @@ class Replica:
         self.leading.append_time(self._now_ms)
         self.wall_offset.tick()
         self._level_raiser.tick(self._applier.level, self.membership.linked)
+        self.level_wait.tick(self._applier.level, self._applier.index, self.membership.linked)
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
         self.membership.tick(self._now_ms)
@@ -420,9 +423,10 @@ class Replica:
             self.gate.advance(self._now_ms)
         is_gated = self._proposer.gate_is_closed = self.gate.is_closed
         self._proposer.awaits_verdict = self.gate.awaits_verdict
+        leader = NOBODY if self.level_wait.active else core.leader
         if core.transfer is None:
-            self._proposer.flush(core.leader, core.term, self._now_ms)
-        self._reads.ask(self._now_ms)
+            self._proposer.flush(leader, core.term, self._now_ms)
+        self._reads.ask(leader, self._now_ms)
         self.membership.flush(self._now_ms)
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)

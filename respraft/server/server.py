@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from respraft.compat import Compat
+from respraft.compat import CURRENT, Compat
 from respraft.config import OFF, Config, parse_address
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
@@ -30,6 +30,7 @@ from respraft.resp.errors import ReplyError, diverged
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients, Request
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.gate import Gate
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
@@ -89,9 +90,7 @@ class Server:
         self.node = node
         self.replica = node.replica
         self.config = node.config
-        self.table = CommandTable(
-            table.commands, node.replica.allows, refused=table.refused, absent=table.absent
-        )
+        self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.stop = stop
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
         self._keyspace = keyspace
@@ -181,6 +180,7 @@ class Server:
             long_readers=self._long_readers,
         )
         self.tracking.limit(self.config.client.tracking_keys_max)
+        self._cache_guard = CacheGuard(self.tracking, self._driver.submit)
         self.monitors = Monitors(
             self.table, self.output_limits, time_s=time.time, when_used=self._monitors_changed
         )
@@ -220,6 +220,7 @@ class Server:
 
     def _connect_keyspace(self, keyspace: KeyspaceMachine) -> None:
         node, bus = self.node, self.bus
+        self.replica.level_wait.active = self.replica.applied_index == 0
         node.flushes_in_time, node.age_caches = True, keyspace.age_cache
         self.consistency_check = digests = ConsistencyCheck(
             node, send=bus.sender(Topic.DIGESTS), scan=keyspace.begin_scan
@@ -279,8 +280,11 @@ class Server:
 
     @property
     def compat(self) -> Compat:
-        """The switches of the cluster's feature level, as far as this node has applied the log."""
-        return self.replica.compat
+        """The switches of the cluster's feature level, or of the one that a new cluster is about to have."""
+        return CURRENT if self.replica.level_wait.active else self.replica.compat
+
+    def _allows(self, level: int) -> bool:
+        return self.replica.allows(level) or self.replica.level_wait.active
 
     def settings(self) -> Mapping[str, int]:
         """Return the replicated settings. Empty without a keyspace."""
@@ -360,6 +364,7 @@ class Server:
         self.accounts.report_unreadable()
         self.clients.close_idle()
         self._commit_hints.tick()
+        self._cache_guard.tick()
         self.sentinel_ports.tick()
         if self.replica.health.refuses_reads:  # This node applies no push that would wake them.
             self.blocked.unblock_all(refusal_error(Refusal.STALLED))

@@ -336,6 +336,10 @@ class BlockedClients:
         """Return for how many keys clients wait, and for how many of them consumers of a group do."""
         return len(self._queues), len(self._keys_of_consumers())
 
+    def count_timeouts(self) -> int:
+        """Return how many blocked clients have a timeout."""
+        return sum([blocked.confirmed and blocked.timer is not None for blocked in self._by_client.values()])
+
     def wait(self, client: Client, database: int, definition: Definition, args: Args) -> Deferred:
         """Run a blocking command of a connection, and return its reply, which may come late.
 

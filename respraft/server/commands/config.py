@@ -10,7 +10,6 @@ from dataclasses import replace
 from typing import Final
 
 from respraft.commands.internal import OLD_NAMES, REPLICATED, has_setting, parse_setting, refused
-from respraft.compat import Compat, at_level
 from respraft.config import Config, ConfigError
 from respraft.engine.acl_users import DEFAULT
 from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
@@ -71,13 +70,9 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
             writes += set_rules(server, DEFAULT, rules).writes
         elif name in SETTINGS:
             config = SETTINGS[name].change(name, value, server.config)
-            if (
-                name == NOTIFICATIONS
-                and server.settings()
-                and _compat(server).replicates_notification_setting
-            ):
+            if name == NOTIFICATIONS and server.settings() and server.compat.replicates_notification_setting:
                 shared += [name.encode(), b"%d" % to_number(config.client.notify_keyspace_events)]
-        elif name == LONG_TIMEOUT and not _compat(server).long_commands:
+        elif name == LONG_TIMEOUT and not server.compat.long_commands:
             raise refused(name, "it needs feature level 3. Upgrade all nodes, then retry")
         else:
             known_name = OLD_NAMES.get(name, name)
@@ -122,10 +117,6 @@ def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return help_reply("CONFIG", _HELP, server.compat)
 
 
-def _compat(server: ServerView) -> Compat:
-    return at_level(server.stats.raft_status().feature_level)
-
-
 def _has_leader(server: ServerView) -> bool:
     status = server.stats.raft_status()
     return status.state is NodeState.UP and status.leader_id != NOBODY
@@ -134,7 +125,7 @@ def _has_leader(server: ServerView) -> bool:
 def _names(server: ServerView) -> list[str]:
     """Return the names of all settings, sorted."""
     shared = [*REPLICATED, *OLD_NAMES] if server.settings() else []
-    compat = _compat(server)
+    compat = server.compat
     return sorted([*SETTINGS, *[name for name in shared if has_setting(name, compat)]])
 
 

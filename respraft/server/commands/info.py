@@ -15,12 +15,15 @@ from typing import Final
 import msgspec
 
 from respraft import version
-from respraft.config import parse_address
+from respraft.config import TICK_MS, parse_address
 from respraft.config.memory import resident_bytes
+from respraft.engine.acl import CHANNEL, COMMAND, KEY
 from respraft.engine.definition import LOADING, STALE, command
 from respraft.engine.long_commands import OUTCOMES, READ, WRITE
 from respraft.resp.replies import Reply, Verbatim
+from respraft.server.clients.auth import AUTH
 from respraft.server.commands import replication, sentinel
+from respraft.server.commands.settings import percentiles
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes
 from respraft.server.stats.status import MemberStatus, NodeState
@@ -72,13 +75,17 @@ def _server(server: ServerView) -> Fields:
         "os": f"{platform.system()} {platform.release()} {platform.machine()}",
         "arch_bits": 8 * struct.calcsize("P"),
         "monotonic_clock": "POSIX clock_gettime",
+        "multiplexing_api": "epoll",
         "process_id": os.getpid(),
         "run_id": server.stats.run_id,
         "tcp_port": parse_address(server.config.client.listen)[1],
         "server_time_usec": server.stats.wall_ms() * 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _DAY_SECONDS,
+        "hz": 1000 // TICK_MS,
+        "configured_hz": 1000 // TICK_MS,
         "executable": sys.executable,
+        "config_file": str(server.config.file or ""),
         "io_threads_active": 0,
     }
 
@@ -101,6 +108,10 @@ def _clients(server: ServerView) -> Fields:
         "total_blocking_keys": blocking_keys,
         "total_blocking_keys_on_nokey": keys_of_groups,
         "tracking_clients": len(server.tracking),
+        "pubsub_clients": sum(map(server.subscriptions.has, clients)),
+        "watching_clients": sum(bool(client.watch.revisions) for client in clients),
+        "total_watched_keys": len({name for client in clients for name in client.watch.revisions}),
+        "clients_in_timeout_table": server.blocked.count_timeouts(),
     }
 
 
@@ -139,7 +150,11 @@ def _memory(server: ServerView) -> Fields:
         "maxmemory": 0,
         "maxmemory_human": "0B",
         "maxmemory_policy": "noeviction",
+        # The node has no figures of an allocator, and so knows of no fragmentation.
+        **dict.fromkeys(("allocator_allocated", "allocator_active", "allocator_resident"), resident),
+        **dict.fromkeys(("allocator_frag_ratio", "allocator_rss_ratio", "rss_overhead_ratio"), "1.00"),
         "mem_fragmentation_ratio": "1.00",
+        "mem_allocator": "libc",
         "mem_clients_normal": client_bytes(server),
         **dict.fromkeys(_NO_MEMORY, 0),
     }
@@ -150,6 +165,11 @@ _NO_MEMORY: Final = (
     "used_memory_scripts",
     "used_memory_scripts_eval",
     "used_memory_functions",
+    "allocator_muzzy",
+    "allocator_frag_bytes",
+    "allocator_rss_bytes",
+    "rss_overhead_bytes",
+    "mem_overhead_db_hashtable_rehashing",
     "mem_fragmentation_bytes",
     "mem_not_counted_for_evict",
     "mem_replication_backlog",
@@ -234,7 +254,7 @@ _NEVER_SEEN: Final = (
 
 
 def _stats(server: ServerView) -> Fields:
-    counters, subscriptions = server.stats.counters(), server.subscriptions
+    counters, subscriptions, denied = server.stats.counters(), server.subscriptions, server.accounts.denied
     counted, seconds = server.stats.rates.counted, server.stats.rates.seconds
     return {
         "total_connections_received": counters.connections,
@@ -251,6 +271,7 @@ def _stats(server: ServerView) -> Fields:
         "rejected_connections": counters.rejected,
         "row_cache_evicted_bytes": counters.evicted_bytes,
         "expired_keys": counters.expired_keys,
+        "expired_subkeys": counters.expired_fields,
         "evicted_keys": 0,
         "evicted_scripts": server.stats.script_usage().evicted,
         "evicted_clients": 0,
@@ -261,6 +282,17 @@ def _stats(server: ServerView) -> Fields:
         "pubsubshard_channels": len(subscriptions.shard_channels.by_name),
         **server.tracking.counts(),
         "total_error_replies": server.stats.errors.total,
+        "client_query_buffer_limit_disconnections": counters.query_limit_closes,
+        "client_output_buffer_limit_disconnections": counters.output_limit_closes,
+        "eventloop_cycles": counters.turns,
+        "eventloop_duration_sum": counters.turns_us,
+        "eventloop_duration_cmd_sum": int(sum(each.took_us for each in server.stats.meter.usage().values())),
+        "instantaneous_eventloop_cycles_per_sec": round(counted.turns / seconds),
+        "instantaneous_eventloop_duration_usec": counted.turns_us // (counted.turns or 1),
+        "acl_access_denied_auth": denied[AUTH],
+        "acl_access_denied_cmd": denied[COMMAND],
+        "acl_access_denied_key": denied[KEY],
+        "acl_access_denied_channel": denied[CHANNEL],
         **dict.fromkeys(_NEVER_SEEN, 0),
     }
 
@@ -315,12 +347,13 @@ def _command_stats(server: ServerView) -> Fields:
 
 
 def _latency_stats(server: ServerView) -> Fields:
+    shown = percentiles(server.config) if server.config.client.latency_tracking else []
     return {
         f"latency_percentiles_usec_{name}": ",".join(
-            [f"p{percent}={usage.percentile_us(percent)}" for percent in (50, 99, 99.9)]
+            [f"p{percent}={usage.percentile_us(float(percent))}" for percent in shown]
         )
         for name, usage in server.stats.meter.usage().items()
-        if usage.calls
+        if usage.calls and shown
     }
 
 
@@ -429,6 +462,7 @@ _SECTIONS: Final[tuple[tuple[str, Callable[[ServerView], Fields]], ...]] = (
     ("Stats", _stats),
     ("Replication", _replication),
     ("CPU", _cpu),
+    ("Modules", lambda _server: {}),
     ("Commandstats", _command_stats),
     ("Errorstats", _error_stats),
     ("Latencystats", _latency_stats),

@@ -96,6 +96,29 @@ def _change_notifications(name: str, value: bytes, config: Config) -> Config:
     return _with_client(config, name, notify_keyspace_events=letters)
 
 
+def _change_latency_tracking(name: str, value: bytes, config: Config) -> Config:
+    if value.lower() not in (b"yes", b"no"):
+        raise refused(name, "argument must be 'yes' or 'no'")
+    return _with_client(config, name, latency_tracking=value.lower() == b"yes")
+
+
+def _change_percentiles(name: str, value: bytes, config: Config) -> Config:
+    return _with_client(config, name, latency_percentiles=value.decode("latin-1"))
+
+
+def percentiles(config: Config) -> list[str]:
+    """Return the percentiles of `INFO latencystats`, without zeros at their end."""
+    words = config.client.latency_percentiles.split()
+    return [f"{float(word):f}".rstrip("0").rstrip(".") for word in words]
+
+
+def _change_sanitizing(name: str, value: bytes, config: Config) -> Config:
+    """Accept every value: the others only allow Redis to skip checks, and RESTORE never does."""
+    if value.lower() not in (b"no", b"yes", b"clients"):
+        raise refused(name, "argument(s) must be one of the following: no, yes, clients")
+    return config
+
+
 def _change_max_clients(name: str, value: bytes, config: Config) -> Config:
     changed = _with_client(config, name, max_clients=parse_setting(name, value, Limits(1, (1 << 32) - 1)))
     room = shares().clients(config)
@@ -155,6 +178,14 @@ SETTINGS: Final = {
     "dir": _fixed(lambda config: str(config.node.data_dir)),
     "io-threads": _immutable(1),
     "latency-monitor-threshold": _client_number("latency_threshold_ms", Limits(0, INT32_MAX)),
+    "latency-tracking": Setting(
+        lambda config: "yes" if config.client.latency_tracking else "no",
+        _change_latency_tracking,
+        ("latency_tracking",),
+    ),
+    "latency-tracking-info-percentiles": Setting(
+        lambda config: " ".join(percentiles(config)), _change_percentiles, ("latency_percentiles",)
+    ),
     "lua-time-limit": _BUSY_REPLY,
     "maxclients": Setting(lambda config: config.client.max_clients, _change_max_clients, ("max_clients",)),
     "maxmemory": Setting(lambda _config: 0, _change_memory),
@@ -175,6 +206,7 @@ SETTINGS: Final = {
     "proto-max-bulk-len": _fixed(lambda config: config.client.bulk_bytes_max),
     "replicaof": _immutable(""),
     "requirepass": _fixed(lambda config: "(hidden)" if config.client.requirepass else ""),
+    "sanitize-dump-payload": Setting(lambda _config: "yes", _change_sanitizing),
     "save": _always("", "every write is on disk before its reply, so there are no snapshots by time"),
     "slowlog-log-slower-than": _client_number("slowlog_slower_than_us", Limits(-1, INT32_MAX)),
     "slowlog-max-len": _client_number("slowlog_max", Limits(0, 100_000)),

@@ -203,7 +203,7 @@ class ServerView(Protocol):
 
     @property
     def compat(self) -> Compat:
-        """The switches of the cluster's feature level, as far as this node has applied the log."""
+        """The switches of the cluster's feature level, or of the one that a new cluster is about to have."""
         ...
 
     @property

@@ -211,6 +211,7 @@ class ClientConnection(ClientSocket):
         pending = self._parser.pending_bytes
         if pending > self._query_bytes_max:
             self._warn("closed: a request is longer than client.query_buffer_bytes_max")
+            self._registry.too_long_requests += 1
             self.abort()
         elif pending or self.held_bytes or not queue.empty:
             self._weigh()

@@ -40,6 +40,8 @@ class Registry(Protocol):
 
     held_bytes: int
     """Memory that all clients use. Each client updates it when its own share changes."""
+    too_long_requests: int
+    """Each has closed a connection."""
 
     def connected(self, client: Client) -> bool: ...
 

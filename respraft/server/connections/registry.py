@@ -33,6 +33,7 @@ class ConnectionRegistry:
         """Begin without connections. Of the server, only the configuration must exist yet."""
         self.by_id: dict[int, ClientConnection] = {}
         self.held_bytes = 0
+        self.too_long_requests = 0
         self._server = server
         self._replica = replica
         self._node_id = node_id
@@ -61,7 +62,13 @@ class ConnectionRegistry:
     def totals(self) -> Counters:
         """Return the counters of all connections since the start of the process."""
         totals = _sum_of(self._of_closed, self.by_id.values())
-        return replace(totals, connections=self._received, rejected=self._rejected)
+        return replace(
+            totals,
+            connections=self._received,
+            rejected=self._rejected,
+            query_limit_closes=self.too_long_requests,
+            output_limit_closes=self._server.output_limits.closed,
+        )
 
     def renew_checks(self) -> None:
         """Decide again which commands each client may send."""
@@ -243,6 +250,7 @@ class ConnectionRegistry:
                 f"client.output_buffer_bytes_max, and this one uses the most. Let it read its replies "
                 f"sooner, or raise the limit"
             )
+            self._server.output_limits.closed += 1
             client.abort()
 
 

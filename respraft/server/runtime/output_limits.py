@@ -39,6 +39,8 @@ class OutputLimits:
         self._config = config
         self._time_s = time_s
         self._warn = warn
+        self.closed = 0
+        """How many connections were closed because of unread replies or messages."""
         self._since_s: dict[Subscriber, float] = {}  # When each client went above the soft limit.
 
     def send(self, client: Subscriber, data: bytes) -> bool:
@@ -67,4 +69,5 @@ class OutputLimits:
             f"closed a subscriber or monitor: its unread messages exceed {limit}. Let it read faster, or "
             "raise the limit"
         )
+        self.closed += 1
         client.abort()

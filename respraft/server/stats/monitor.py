@@ -100,9 +100,9 @@ class Monitors:
 
 
 def redacted(args: Args) -> Args:
-    """Hide passwords: the arguments of AUTH and ACL SETUSER, and those in HELLO and CONFIG SET."""
+    """Hide user names and passwords: in AUTH, ACL, HELLO and CONFIG SET."""
     name = args[0].upper()
-    if name == b"ACL" and args[1:2] and args[1].upper() == b"SETUSER":
+    if name == b"ACL" and args[1:2] and args[1].upper() in (b"SETUSER", b"GETUSER", b"DELUSER"):
         return [*args[:2], *[REDACTED] * (len(args) - 2)]
     if name == b"AUTH":
         return [args[0], *[REDACTED] * (len(args) - 1)]

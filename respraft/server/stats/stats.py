@@ -149,12 +149,15 @@ class Stats:
             self._client_totals(),
             peer_input_bytes=sum(peer.bytes_received for peer in peers),
             peer_output_bytes=sum(peer.bytes_sent for peer in peers),
+            turns=self._node.driver.turns,
+            turns_us=int(self._node.driver.turns_s * 1_000_000),
         )
         if keyspace is None:
             return totals
         return replace(
             totals,
             expired_keys=keyspace.expired_keys,
+            expired_fields=keyspace.meter.expired_fields,
             evicted_bytes=keyspace.evicted_bytes,
             hits=keyspace.meter.lookups.hits,
             misses=keyspace.meter.lookups.misses,

@@ -192,6 +192,14 @@ class Counters:
     """What the row cache has dropped. The keys are still on disk."""
     expired_keys: int = 0
     """Keys that this node has deleted, or taken fields from, because they expired."""
+    expired_fields: int = 0
+    """Fields of hashes that this node has deleted because they expired."""
+    turns: int = 0
+    turns_us: int = 0
+    query_limit_closes: int = 0
+    """Connections closed because of a request that was too long."""
+    output_limit_closes: int = 0
+    """Connections closed because of unread replies or messages."""
     hits: int = 0
     """Keys that reads of this node's clients have found."""
     misses: int = 0
@@ -319,6 +327,8 @@ def readiness(replica: Replica) -> tuple[bool, str]:
         return False, f"does not know yet which entries are committed in term {raft.term}"
     if raft.commit_index - state.applied_index > READY_ENTRIES_MAX:
         return False, f"behind: {state.applied_index} of {raft.commit_index} entries applied"
+    if replica.level_wait.active:
+        return False, "waits for the leader to raise the feature level of the new cluster"
     return True, f"ready: node {raft.id} is {raft.role} in term {raft.term}"
 
 

@@ -148,3 +148,44 @@ def upgraded() -> Cluster:
         upgrade(cluster, node)
     assert levels(cluster) == {2}
     return cluster
+
+
+def new_cluster(*supported: int) -> Cluster:
+    """Start nodes that wait for their level, as the server does. They are not connected yet."""
+    cluster = Cluster(form=False)
+    for node, level in zip(cluster.live(), supported, strict=True):
+        cluster.crash(node.id)
+        node.level = level
+        cluster.boot(node)
+        node.replica.level_wait.active = True
+    return cluster
+
+
+@pytest.mark.parametrize("node_id", [1, 2, 3])
+def test_the_first_commands_of_a_new_cluster_run_at_the_level_of_its_members(node_id: int) -> None:
+    cluster = new_cluster(3, 3, 3)
+    node = cluster.nodes[node_id]
+    cluster.submit(node_id, "writer", ["MSETEX 1 k v"])
+    cluster.submit(node_id, "reader", ["GET other"])
+    cluster.connect()
+    cluster.until(lambda: bool(node.answers))
+    assert node.replica.allows(3)
+    cluster.advance(100)
+    assert (node.replies("writer"), node.replies("reader")) == ([1], [None])
+
+
+def test_a_new_cluster_with_an_older_member_does_not_wait_for_the_level() -> None:
+    cluster = new_cluster(3, 3, 1)
+    cluster.connect()
+    cluster.advance(20)
+    assert not any(node.replica.level_wait.active for node in cluster.live())
+
+
+def test_a_new_cluster_that_loses_a_member_serves_at_level_1() -> None:
+    cluster = new_cluster(3, 3, 3)
+    cluster.connect()
+    cluster.crash(3)
+    cluster.until(lambda: not cluster.nodes[2].replica.level_wait.active)
+    cluster.advance(100)
+    assert cluster.ask(2, "SET k v") == [OK]
+    assert levels(cluster) == {1}

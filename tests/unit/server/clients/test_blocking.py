@@ -848,5 +848,5 @@ def test_a_blocking_command_counts_as_one_call_however_often_it_is_tried(line: s
     node(other)
     node.sleep(1)
     assert reply.resolved and node.blocked.count_keys() == (0, 0)
-    usage = node.keyspace.machine.meter.of(line.split()[0].encode())
+    usage = node.keyspace.machine.meter.of(line.split(maxsplit=1)[0].encode())
     assert usage.calls + usage.untimed == 1

@@ -1,14 +1,13 @@
 """CONFIG: which settings there are, which ones can change, and that texts and checks are those of Redis."""
 
 import shlex
-import tempfile
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 
 import pytest
 
 from respraft.commands.internal import REPLICATED
+from respraft.compat import at_level
 from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import busy
@@ -16,7 +15,7 @@ from respraft.resp.replies import encode
 from respraft.server.commands.views import Ask
 from respraft.server.pubsub.change_feed import SETTING
 from respraft.server.pubsub.keyspace_notifications import SETTING as KEY_EVENTS
-from tests.unit.commands.redis_server import RedisServer
+from tests.unit.commands.redis_server import REFERENCE, reference
 from tests.unit.server.commands.fakes import STATUS, FakeServer
 
 VALUES: Final = (
@@ -147,10 +146,11 @@ def test_config_get_matches_patterns() -> None:
 OF_REDIS = [name for name in REPLICATED if name not in (SETTING, LONG_TIMEOUT)]
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 def test_replies_are_those_of_redis() -> None:
     server = FakeServer()
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as redis:
+    server.keyspace.machine.use_level(3)
+    with reference(REFERENCE) as redis:
         redis.run([b"CONFIG", b"SET", b"timeout", b"60"])
         lines = [f"CONFIG SET {name} {value}" for name in OF_REDIS for value in VALUES]
         for line in LINES.strip().split("\n") + lines:
@@ -162,10 +162,10 @@ def test_replies_are_those_of_redis() -> None:
             )
 
 
-@pytest.mark.requires_tool("redis-server")
+@pytest.mark.requires_tool(REFERENCE)
 def test_defaults_are_those_of_redis() -> None:
     assert {*REPLICATED, KEY_EVENTS} == DEFAULTS.keys()
-    with tempfile.TemporaryDirectory() as directory, RedisServer(Path(directory)) as redis:
+    with reference(REFERENCE) as redis:
         for name in OF_REDIS:
             line = b"CONFIG GET " + name.encode()
             assert FakeServer().wire(line) == redis.run(line.split())
@@ -205,8 +205,10 @@ def test_a_change_that_the_cluster_refuses_changes_no_setting_of_the_node() -> N
 
 def test_the_timeout_of_long_commands_enters_the_log_only_from_level_3() -> None:
     line = b"CONFIG SET long-command-timeout 500"
-    assert "needs feature level 3" in str(FakeServer(status=replace(STATUS, feature_level=2)).run(line))
-    server = FakeServer(status=replace(STATUS, feature_level=3))
+    earlier = FakeServer()
+    earlier.compat = at_level(2)
+    assert "needs feature level 3" in str(earlier.run(line))
+    server = FakeServer()
     server.keyspace.machine.use_level(3)
     assert server.wire(b"CONFIG GET long-*") == encode({b"long-command-timeout": b"30000"}, 2)
     assert server.wire(line) == b"+OK\r\n"

@@ -16,6 +16,7 @@ SECTIONS = [
     "Stats",
     "Replication",
     "CPU",
+    "Modules",
     "Errorstats",
     "Cluster",
     "Keyspace",

@@ -123,6 +123,7 @@ class FakeOwner(FakeServer):
         super().__init__(config=replace(CONFIG, client=CLIENT_CONFIG), table=TABLE)
         self.replica_waits = self
         self.held_bytes = 0
+        self.too_long_requests = 0
         self.readers: list[bytes] = []
         self.relieved = 0
         self.groups: list[tuple[list[Command], list[tuple[int, Command]]]] = []
