@@ -34,6 +34,7 @@ from respraft.keyspace.record import (
     NO_EXPIRE_TIME,
     PARTS_EXPIRE,
     PLACE_BYTES,
+    all_placed,
     decode_record,
     encode_record,
     placed,
@@ -56,7 +57,12 @@ _LISTPACKEX: Final = 2
 """Flag: it is a listpack in which some field has had a TTL."""
 
 _ORDERED: Final = 4
-"""Flag: the rows have an order of insertion. Those of feature levels below 3 have none."""
+"""Flag: the fields are in the order of a listpack. Feature levels below 3 do not set it, and keep no order in
+rows."""
+
+_TELLING_FIELDS: Final = 5
+"""A packed hash of those levels has had rows if so many of its first fields are in the order of their places.
+One in 120 others looks the same."""
 
 _EXPIRY_BYTES: Final = 8
 _TIMES_END: Final = 17
@@ -73,6 +79,7 @@ class Hash:
         "_elements",
         "_expiries",
         "_flags",
+        "_may_lack_order",
         "_now_ms",
         "_packed",
         "collection",
@@ -98,6 +105,7 @@ class Hash:
         self.lost_fields = False
         """True: a change has removed fields because they had expired. The keyspace will not find them."""
         self._flags = 0
+        self._may_lack_order = False
         self._now_ms = 0
         self._packed = EMPTY
         if not value:
@@ -116,12 +124,17 @@ class Hash:
                 self._flags = _HASHTABLE
         else:
             self._packed = value[start:]
+            self._may_lack_order = flags & (_ORDERED | _HASHTABLE) == 0
 
     @property
     def value(self) -> bytes:
         """Return what the record must have. Every change of the hash changes this."""
         content = self._elements.head() if self.collection else self._packed
-        flags = self._flags | _ORDERED if self.collection and self._elements.ordered else self._flags
+        if self._may_lack_order:
+            self._check_order()
+        flags = self._flags
+        if flags != _HASHTABLE and self._database.settings.listpacks:
+            flags |= _ORDERED
         if self.first_expiry == NEVER:
             return bytes((flags,)) + content
         if self.collection:
@@ -145,6 +158,7 @@ class Hash:
     @property
     def encoding(self) -> bytes:
         """Return what OBJECT ENCODING answers."""
+        self._check_order()
         if self._flags == _HASHTABLE:
             return b"hashtable"
         return b"listpack" if self.first_expiry == NEVER and self._flags != _LISTPACKEX else b"listpackex"
@@ -386,6 +400,14 @@ class Hash:
 
     # Packed.
 
+    def _check_order(self) -> None:
+        """Let a packed hash of an earlier feature level be a hash table if it has lost its order."""
+        if self._may_lack_order and self._database.settings.listpacks:
+            self._may_lack_order = False
+            first = all_placed(packed_pairs.names(self._packed)[:_TELLING_FIELDS])
+            if len(first) == _TELLING_FIELDS and first == sorted(first):
+                self._flags = _HASHTABLE
+
     def _put_packed(self, field: bytes, value: bytes, *, keep_ttl: bool) -> bool:
         old = self._packed
         at = packed_pairs.find(old, field)
@@ -416,6 +438,7 @@ class Hash:
 
     def _fill(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
         """Replace everything, packed if it is small enough."""
+        self._check_order()
         self.first_expiry = min(expiries.values(), default=NEVER)
         size = sum(map(len, fields)) + sum(map(len, fields.values()))
         each = PAIR_BYTES + (_EXPIRY_BYTES if expiries else 0)

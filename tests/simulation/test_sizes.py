@@ -18,6 +18,7 @@ FORMAT: Final = {
     "hash_expiry.HEAD_BYTES": "The length of a stored head.",
     "first_release._HASHED": "A bit of a stored number.",
     "hashes._HASHTABLE _LISTPACKEX _ORDERED": "Stored flags.",
+    "hashes._TELLING_FIELDS": "It decides how a hash of an earlier feature level is read.",
     "insertion_order._DIGEST_BYTES": "The width of a stored digest.",
     "list_chunks._INTEGER_LENGTH_MAX _NINE": "Properties of 64-bit integers and their digits.",
     "cursors._BUCKET_PLACES _HALF _UPPER": "The format of a cursor.",

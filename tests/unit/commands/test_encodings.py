@@ -295,13 +295,15 @@ def test_values_of_level_2_report_a_listpack_only_if_they_have_its_order():
     keyspace, members = at_level(2), names(100)
     keyspace(filling("HSET", "rows", members))
     keyspace(filling("HSET", "packed", members[:9]))
+    keyspace(filling("HSET", "shrunk", members))
+    keyspace(f"HDEL shrunk {' '.join(members[6:])}")
     keyspace(filling("ZADD", "zset", members))
     keyspace("SADD set b a")
     keyspace("RPUSH short a b")
     keyspace(f"RPUSH long {' '.join(names(200))}")
     keyspace.machine.use_level(3)
-    expected = {"rows": b"hashtable", "set": b"hashtable", "long": b"quicklist"}
-    for key in ("rows", "packed", "zset", "set", "short", "long"):
+    expected = {"rows": b"hashtable", "shrunk": b"hashtable", "set": b"hashtable", "long": b"quicklist"}
+    for key in ("rows", "shrunk", "packed", "zset", "set", "short", "long"):
         assert keyspace(f"OBJECT ENCODING {key}") == expected.get(key, b"listpack")
     assert len(keyspace("ZSCAN zset 0")[1]) == 200
     keyspace(filling("HSET", "packed", members))
@@ -309,6 +311,10 @@ def test_values_of_level_2_report_a_listpack_only_if_they_have_its_order():
     keyspace(f"HDEL rows {' '.join(members[3:])}")
     assert keyspace("OBJECT ENCODING rows") == b"hashtable"
     assert sorted(shown(keyspace, "HKEYS rows")) == sorted(member.encode() for member in members[:3])
+    in_order_of_places = [field.decode() for field in shown(keyspace, "HKEYS shrunk")]
+    for key, encoding in (("shrunk", b"hashtable"), ("new", b"listpack")):
+        keyspace(filling("HSET", key, in_order_of_places))
+        assert keyspace(f"OBJECT ENCODING {key}") == encoding
     keyspace("LPOP long 150")
     assert keyspace("OBJECT ENCODING long") == b"listpack"
 
