@@ -216,7 +216,7 @@ class Cluster:
             assert self.nodes[node_id].alive, f"node {node_id} died:\n{self.log_text(node_id)[-4000:]}"
 
     def wait_for_features(self) -> "Cluster":
-        """Wait until all living nodes have the newest feature level. A new cluster is ready before that."""
+        """Wait until all living nodes have the newest feature level. An upgraded one is ready before that."""
         eventually(lambda: all(self.status(each)["feature_level"] == FEATURE_LEVEL for each in self.living()))
         return self
 

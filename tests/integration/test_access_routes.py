@@ -81,7 +81,7 @@ def assert_forbidden(admin: Client, client: Client, definition: Definition, args
         assert is_refusal(*admin.ask([b"ACL", b"DRYRUN", b"limited", *wrapped])), wrapped
         assert is_refusal(*client.ask(wrapped)), wrapped
     if not definition.flags & NO_SCRIPT:
-        assert "can't run this command" in client.ask([b"EVAL", SCRIPT, b"0", *args])[0], args
+        assert "no permissions to run the" in client.ask([b"EVAL", SCRIPT, b"0", *args])[0], args
 
 
 def test_a_rule_with_the_name_of_a_command_holds_everywhere(clients: tuple[Client, Client]) -> None:

@@ -145,7 +145,7 @@ def test_redis_cli_sets_on_one_node_and_gets_on_another(shared_cluster: Cluster)
     assert _redis_cli(shared_cluster, 3, "get", "hello") == "world\n"
     sections = _redis_cli(shared_cluster, 2, "info", "raft")
     assert re.search(r"^raft_role:(leader|follower)\r?$", sections, re.MULTILINE)
-    assert re.search(r"^redis_version:7\.0\.15\r?$", _redis_cli(shared_cluster, 2, "info"), re.MULTILINE)
+    assert re.search(r"^redis_version:7\.4\.\d+\r?$", _redis_cli(shared_cluster, 2, "info"), re.MULTILINE)
 
 
 @pytest.mark.quick

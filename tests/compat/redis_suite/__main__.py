@@ -92,7 +92,7 @@ def main() -> int:
         if options.baseline:
             return report({unit: run_reference(suite, unit, options.log) for unit in units}, [])
         with Cluster(Path(directory) / "cluster", nodes=options.nodes, settings=PATIENT) as cluster:
-            port = cluster.start().wait_for_features().nodes[1].client_port
+            port = cluster.start().nodes[1].client_port
             results = {unit: run(suite, unit, port, differences, options.log) for unit in units}
         if shutil.which(REFERENCE):
             drop_failures_of_reference(suite, results, differences)
