@@ -106,7 +106,7 @@ def test_acl_rules_hold_for_info_in_a_script() -> None:
     keyspace = filled()
     assert keyspace.apply([b"ACL", b"SETUSER", b"u", b"on nopass ~* &* +@all", b"-@dangerous"]) is OK
     reply = keyspace.apply([b"AS", b"u", b"EVAL", b"return redis.pcall('info', 'server')", b"0"])
-    assert "can't run this command" in str(reply)
+    assert "no permissions to run the 'info' command" in str(reply)
 
 
 def test_a_pipeline_of_conditional_sets_does_not_run_as_plain_sets() -> None:

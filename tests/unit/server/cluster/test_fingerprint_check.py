@@ -197,7 +197,7 @@ def test_a_bus_message_that_no_node_sends_is_refused():
         Checks(cluster_of()).of[1].on_bus_message(2, b"\x00")
 
 
-@pytest.mark.parametrize(("letters", "sent"), [("\\255ab", b"\xffab"), ("", b":  ")])
+@pytest.mark.parametrize(("letters", "sent"), [("\\255ab", b"\xffab"), ("", b"   ")])
 def test_any_reply_of_a_script_has_a_checksum(letters, sent):
     cluster = cluster_of(1)
     script = f"return {{verbatim_string={{format='{letters}',string=''}}}}"
