@@ -33,7 +33,6 @@ from respraft.rdb.dump import unseal, version_of
 from respraft.rdb.streams import StreamValue
 from respraft.rdb.values import Kind as ValueKind
 from respraft.rdb.values import decode_value
-from respraft.replica.state_machine import InWorker
 from respraft.resp.replies import RESP2, RESP3, encode
 from tests.support.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace
@@ -70,6 +69,9 @@ DEFAULT_SETTINGS: Final = [
         for word in (name, str(value))
     ],
 ]
+
+ON_BYTES: Final = (b"APPEND", b"SETRANGE", b"GETRANGE", b"SUBSTR", b"LCS")
+"""These would damage a HyperLogLog, or show the estimate that PFCOUNT stores in Redis."""
 
 SCANS: Final = (b"HSCAN", b"SSCAN", b"ZSCAN")
 ONLY_IN_VALKEY: Final = (b"HGETEX", b"HSETEX", b"HGETDEL")
@@ -168,7 +170,8 @@ def test_random_sequences_get_the_replies_of_redis(
     redis: RedisServer, family: str, data: st.DataObject
 ) -> None:
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=1, max_size=40)
-    compare(redis, [*data.draw(lines), *STATE], data.draw(st.sampled_from([RESP2, RESP3])))
+    drawn = [args for args in data.draw(lines) if family != "hyperloglog" or args[0] not in ON_BYTES]
+    compare(redis, [*drawn, *STATE], data.draw(st.sampled_from([RESP2, RESP3])))
 
 
 @pytest.mark.slow
@@ -296,12 +299,7 @@ def compare(
         if args[0] == b"SELECT" and len(args) == 2:  # The connection's, hence not for the machine.
             database = int(args[1]) if theirs == b"+OK\r\n" else database
             continue
-        reply = _run(keyspace, args, database)
-        if isinstance(reply, InWorker):  # LCS of two dense HyperLogLogs. `Keyspace` has no worker for reads.
-            continue
-        ours = encode(reply, protocol)
-        if ours.startswith(b"-INVALIDOBJ") and theirs[:1] != b"-":  # Redis has not looked at the damage.
-            return
+        ours = encode(_run(keyspace, args, database), protocol)
         _assert_same(args, ours, theirs)
     # Redis removes expired keys at moments of its own.
     their_events = [event for event in redis.key_events() if event[1] != "expired"]

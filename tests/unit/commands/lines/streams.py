@@ -85,7 +85,12 @@ _ENTRIES: Final[Words] = st.one_of(
     ),
     joined(
         line(b"XSETID", _KEY, one_of(b"6-1 6-1 7-0 1-1 x")),
-        options(line(b"ENTRIESADDED", INTEGER), line(b"MAXDELETEDID", _ID), line(b"x"), most=2),
+        options(
+            line(b"ENTRIESADDED", one_of(b"0 1 2 5 10 -1 x 4611686018427387904")),
+            line(b"MAXDELETEDID", _ID),
+            line(b"x"),
+            most=2,
+        ),
     ),
 )
 _GROUPS: Final[Words] = st.one_of(
