@@ -42,7 +42,7 @@ FORMAT: Final = {
     "packed_scores.ABSENT": "A marker, not a size.",
     "script_cache._LOADED_ROWS": "The number of a collection in store keys.",
     "sets._INTSET _HASHTABLE _LISTPACK": "Stored flags.",
-    "stream_groups.NOBODY": "A marker, not a size.",
+    "stream_groups.NOBODY NEVER_ACTIVE _HAS_ACTIVE": "Markers, not sizes.",
     "stream_producers.DEFAULT_DURATION_S DEFAULT_SIZE_MAX": "Defaults of Redis, which XCFGSET changes.",
     "stream_producers.SWEPT_MAX": "It decides only how soon rows go that no command sees.",
     "stream_groups._ID_BYTES": "The width of an entry's id.",

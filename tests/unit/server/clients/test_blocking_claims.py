@@ -41,7 +41,7 @@ def test_a_client_is_tried_when_an_entry_has_been_idle_for_long_enough_and_not_b
 
 def test_a_client_that_has_blocked_without_a_try_wakes_too():
     node = node_with_pending(1)
-    node("XREADGROUP GROUP g first CLAIM 100 STREAMS s >")
+    node("XREADGROUP GROUP g me CLAIM 100 STREAMS s >")
     reply = wait(node, 100)
     assert node.tries == 0
     pass_time(node, 100)
