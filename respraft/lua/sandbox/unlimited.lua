@@ -47,7 +47,7 @@ end
 local function charge(units)
   if units > 0 then -- Not for a NaN.
     if replied then return add_to_reply(units * REPLY_UNIT_BYTES) end
-    allocated = allocated + units * UNIT_BYTES
+    allocated, clock_end = allocated + units * UNIT_BYTES, clock_end + units
     if allocated > allocated_max then collect() end
   end
 end

@@ -80,5 +80,5 @@ def test_the_clock_rises_with_the_work_and_is_the_same_in_a_used_state(limits: L
     used = Interpreter(limits)
     reply = run(used, script)
     assert isinstance(reply, list)
-    assert 10 < reply[0] < 10_000
+    assert 10 < reply[0] < (1000 if "cjson" in body else 10_000)
     assert run(used, script) == run(Interpreter(limits), script) == reply
