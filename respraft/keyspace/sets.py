@@ -20,7 +20,7 @@ from respraft.keyspace.intset import INTEGER_BYTES
 from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, LISTPACK_MAX, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, PAIR_BYTES
 from respraft.keyspace.ranks import are_many
-from respraft.keyspace.record import SET
+from respraft.keyspace.record import ELEMENTS, SET, refer
 from respraft.keyspace.settings import Settings
 
 PACKED_MEMBERS_MAX: Final = 128
@@ -106,7 +106,9 @@ class Set:
         """Add a member; return whether it is new."""
         if self.collection:
             if self._may_become_listpack() and not intset.encode(member):
-                self.fill([*self.members(), member], b"listpack")
+                members = [*self.members(), member]
+                self._database.drop(refer(ELEMENTS, self.collection))  # The record may not know them yet.
+                self.fill(members, b"listpack")
             elif self._elements.put(member, b"") is None:
                 self._check_rows([member])
             else:

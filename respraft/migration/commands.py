@@ -196,8 +196,8 @@ def _field_ttls(key: bytes, part: Value) -> Iterator[Command]:
     for at, expire_at in enumerate(part.expire_times):
         if expire_at:
             fields.setdefault(expire_at, []).append(part.elements[2 * at])
-    for expire_at, names in fields.items():
-        yield [b"HPEXPIREAT", key, expire_at, b"FIELDS", len(names), *names]
+    for expire_at, names in fields.items():  # In a listpack, each one moves in front of those before it.
+        yield [b"HPEXPIREAT", key, expire_at, b"FIELDS", len(names), *reversed(names)]
 
 
 def _arguments(part: Value) -> list[bytes]:

@@ -3,12 +3,17 @@
 import random
 from collections.abc import Iterator
 from contextlib import nullcontext
+from pathlib import Path
 
 import hiredis
 import pytest
 
 from respraft.keyspace.member_rows import LISTPACK_MAX
+from respraft.keyspace.record import ELEMENTS
+from respraft.keyspace.rows import end_of
 from respraft.keyspace.settings import DEFAULTS
+from respraft.migration.commands import commands_of
+from respraft.rdb.file_reader import RdbReader
 from respraft.resp.replies import RESP2, encode
 from tests.support.small_limits import rows_soon
 from tests.unit.commands.keyspace import Keyspace
@@ -194,6 +199,23 @@ def test_fields_with_ttls_keep_their_order_through_dump_and_restore(redis, count
 
 
 @pytest.mark.requires_tool(REFERENCE)
+def test_an_import_keeps_encodings_and_order(redis):
+    both, fields = Both(redis), " ".join(names(400)[:9])
+    lines = [filling("HSET", "hash", names(512)), filling("HSET", "ttls", names(400))]
+    lines += [f"HEXPIREAT ttls {LATER} FIELDS 9 {fields}", "SADD set b 9 1", "SREM set b", "SADD set a"]
+    lines += [filling("ZADD", "zset", names(128)), f"RPUSH list {fields}", "SAVE"]
+    for line in lines:
+        redis.run(words_of(line))
+    directory = parsed(redis.run(words_of("CONFIG GET dir")))[1].decode()
+    with Path(directory, "dump.rdb").open("rb") as file:
+        for entry in RdbReader(file).items():
+            for command in commands_of(entry):
+                both.ours.run([word if isinstance(word, bytes) else b"%d" % word for word in command])
+    assert [both.check(key) for key in ("hash", "set", "zset", "list")] == [b"listpack"] * 4
+    assert both.check("ttls") == b"listpackex"
+
+
+@pytest.mark.requires_tool(REFERENCE)
 def test_set_algebra_has_the_order_of_redis(redis):
     both = Both(redis)
     for line in ("SADD a 9 4 x 1 y", "SADD b 8 2 4 9", "SADD c z 9 y 4 x 0", "SADD d 5 3", "SADD e x"):
@@ -317,6 +339,16 @@ def test_values_of_level_2_report_a_listpack_only_if_they_have_its_order():
         assert keyspace(f"OBJECT ENCODING {key}") == encoding
     keyspace("LPOP long 150")
     assert keyspace("OBJECT ENCODING long") == b"listpack"
+
+
+def test_a_set_that_gets_rows_twice_in_one_command_leaves_none_behind():
+    keyspace = at_level(3)
+    keyspace.apply(words_of("CONFIG SET set-max-intset-entries 900 set-max-listpack-entries 900"))
+    keyspace(filling("SADD", "k", [*map(str, range(600, 0, -1)), "a"]))
+    assert shown(keyspace, "SMEMBERS k") == [*[b"%d" % number for number in range(1, 601)], b"a"]
+    keyspace("DEL k")
+    keyspace.machine.flush()
+    assert list(keyspace._store.keys(ELEMENTS, end_of(ELEMENTS))) == []
 
 
 def test_fields_of_one_place_keep_their_order_also_when_some_expire():
