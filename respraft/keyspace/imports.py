@@ -11,7 +11,7 @@ index of each database, and passes each held key once. It begins again when an i
 
 from typing import Final
 
-import msgspec
+from msgspec import msgpack
 
 from respraft.keyspace.record import NEVER, index_expiry
 from respraft.keyspace.rows import Journal, Tally
@@ -20,9 +20,6 @@ META_IMPORTS: Final = b"keyspace/imports"
 
 LEASE_MS: Final = 60_000
 """An import ends so long after its importer has last renewed it, by the log's time."""
-
-_encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(tuple[list[tuple[int, int]], list[tuple[int, bytes]]]).decode
 
 
 class Imports:
@@ -40,13 +37,15 @@ class Imports:
         self.is_writing = False
         """A command of an importer is running. Nothing expires for it."""
         if stored is not None:
-            leases, passed = _decode(stored)
+            leases, passed = msgpack.decode(stored)
             self.leases, self.passed = dict(leases), dict(passed)
         self._due_ms = {number: index_expiry(entry) for number, entry in self.passed.items()}
 
     def encode(self) -> bytes | None:
         """Return what a state must keep. None: there has never been an import."""
-        return _encode((sorted(self.leases.items()), sorted(self.passed.items()))) if self.is_stored else None
+        if not self.is_stored:
+            return None
+        return msgpack.encode([sorted(self.leases.items()), sorted(self.passed.items())])
 
     def renew(self, import_id: int, time_ms: int) -> None:
         """Begin an import, or let it go on."""

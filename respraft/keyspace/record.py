@@ -13,7 +13,7 @@
 Integers are big-endian.
 
 Two bits of the type byte say which optional parts follow. So the first byte alone tells that a record has
-neither an expire time nor a reference.
+neither an expire time nor a reference. Another bit marks the records of an importer (`imports.py`).
 
 A record is small, because every command on a key reads it. Whatever is larger than `INLINE_BYTES_MAX` is
 stored in rows with a number of their own, and the record has a *reference* to them. Numbers are never used
