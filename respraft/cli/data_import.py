@@ -113,7 +113,6 @@ class _Import:
 
     def import_and_verify(self, source: Server | None, export: Export) -> int:
         """Import a running server, or else the files. Verify if the arguments say so."""
-        self._importer.compat = self.target.compat()
         imported = self._import_files() if source is None else self._follow(source)
         if self._hold is not None:
             self._hold.end()
@@ -165,24 +164,26 @@ class _Import:
             file=sys.stderr,
         )
 
-    def _begin_hold(self) -> None:
-        """Prepare for commands that may renew keys whose TTL has ended."""
-        self._importer.keeps_expired = True
+    def _begin(self, *, with_commands: bool) -> None:
+        """Prepare the import. Commands of the source may renew keys whose TTL has ended."""
+        self._importer.keeps_expired = with_commands
         try:
             self._hold = self._stack.enter_context(contextlib.closing(Hold(self._server, self.target)))
         except NoHold as reason:
-            self.target.late_writes = LateWrites()
-            print(
-                f"respraft: {reason}. Until then, the cluster expires keys during an import. Those that may "
-                "be lost by that will be listed",
-                file=sys.stderr,
-            )
+            if with_commands:
+                self.target.late_writes = LateWrites()
+                print(
+                    f"respraft: {reason}. Until then, the cluster expires keys during an import. Those that "
+                    "may be lost by that will be listed",
+                    file=sys.stderr,
+                )
+        self._importer.compat = self.target.compat()
 
     def _import_files(self) -> list[Checked]:
         files, name = self.checked_files(), self._arguments.source
         with _naming(name):
+            self._begin(with_commands=has_commands(files))
             if has_commands(files):
-                self._begin_hold()
                 delete_named_keys(files, self.target)
             with shown(f"Importing {name}", sum(file.size for file in files)) as advance:
                 import_files(files, self._importer, advance)
@@ -190,7 +191,7 @@ class _Import:
 
     def _follow(self, source: Server) -> list[Checked] | Replica:
         """Follow a running server. If the copy is to be verified, return a snapshot that it must equal."""
-        self._begin_hold()
+        self._begin(with_commands=True)
         with contextlib.closing(Replica(source, self._scratch)) as replica, _naming(source.address):
             with shown(f"Importing {source.address}", None) as advance:
                 self._importer.load(RdbReader(replica.file), advance)

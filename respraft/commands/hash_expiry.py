@@ -196,7 +196,7 @@ def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
 
 def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]:
     """Do what HEXPIRE does, with a time in any unit."""
-    if ctx.compat.redis_7_4:
+    if ctx.compat.redis_7_4 and not ctx.imports.is_writing:  # Valkey takes more conditions, and later times.
         changed = ctx.open(Hash, args[1])
         expire_at = _parse_limited_expiry(ctx, args[2], unit, command)
         at = 4 if args[3].upper() in (b"NX", b"XX", b"GT", b"LT") else 3

@@ -216,7 +216,7 @@ def xsetid(ctx: Context, args: Args) -> SimpleString:
     stream = find_stream(ctx, args[1])
     if stream is None:
         raise no_such_key()
-    if last_id < stream.max_deleted_id and ctx.compat.redis_7_4:
+    if last_id < stream.max_deleted_id and ctx.compat.redis_7_4 and not ctx.imports.is_writing:
         raise ReplyError("ERR", "The ID specified in XSETID is smaller than current max_deleted_entry_id")
     highest = next((entry_id for entry_id, _ in stream.entries(reverse=True)), LOWEST_ID)
     if last_id < highest:

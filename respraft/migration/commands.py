@@ -46,6 +46,9 @@ _REPEATS: Final = {
 }
 """Commands that do the same in parts: where their repeated arguments begin, and how many belong together."""
 
+_WITH_FIELDS: Final = {b"HPEXPIREAT": 1, b"HGETEX": 1, b"HSETEX": 2}
+"""Commands that have FIELDS and options, each with the number of arguments for a field."""
+
 _ZADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"})
 _XADD_OPTIONS: Final = {
     **dict.fromkeys((b"NOMKSTREAM", b"KEEPREF", b"DELREF", b"ACKED"), 0),
@@ -90,6 +93,8 @@ def divided(args: list[bytes]) -> Iterator[Command]:
     name = args[0].upper()
     if name == b"XADD":
         yield from _xadd(args)
+    elif name in _WITH_FIELDS:
+        yield _fields_last(args, _WITH_FIELDS[name])
     elif len(args) <= PART_ELEMENTS and sum(map(len, args)) <= TEXT_BYTES_MAX:
         yield [*args]
     elif name in (b"MSET", b"MSETNX"):  # The source passes MSETNX on only if it has set the keys.
@@ -142,6 +147,16 @@ def keys_named(database: int, args: list[bytes]) -> list[tuple[int | None, bytes
         return [(database, key) for key in keys_of(definition, args)]
     except ReplyError:
         return []  # The cluster refuses the command, too.
+
+
+def _fields_last(args: list[bytes], step: int) -> Command:
+    """Redis 8 takes options after the fields, and passes them on there."""
+    at = next((at for at in range(2, len(args) - 1) if args[at].upper() == b"FIELDS"), 0)
+    count = as_integer(args[at + 1]) if at else None
+    if count is None or count < 1:
+        return [*args]
+    end = at + 2 + count * step
+    return [*args[:at], *args[end:], *args[at:end]]
 
 
 def _xadd(args: list[bytes]) -> Iterator[Command]:

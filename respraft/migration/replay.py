@@ -1,6 +1,6 @@
 """Turns an AOF into an RDB file, so that it can be compared: its commands run on a keyspace of their own.
 
-The time of that keyspace stays at 0, so nothing expires.
+They run as those of an importer, so nothing expires.
 """
 
 import random
@@ -33,6 +33,7 @@ class _Scratch:
         self._executor = Executor(self._keyspace, lookup, random.Random(0), Meter())
         self._executor.use_compat(CURRENT)
         self._executor.budget.in_worker = True
+        self._keyspace.imports.is_writing = True
         self._index = 0
 
     def send(

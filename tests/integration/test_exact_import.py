@@ -265,7 +265,9 @@ def test_the_status_shows_a_hold_and_the_importer_notices_its_end(
         target = Target(connection)
         with contextlib.closing(Hold(server, target)) as hold:
             assert client.info("raft")["raft_imports"] >= 1
-            assert "Only the source expires" in " ".join(respraft("status", place).stdout.split())
+            eventually(
+                lambda: "Only the source expires" in " ".join(respraft("status", place).stdout.split())
+            )
             client.execute_command("RAFT.IMPORT", "END", target.wrapper[-1])
             for step in (hold.confirm, hold.end):
                 with pytest.raises(ServerFailed, match="NOIMPORT"):

@@ -65,6 +65,9 @@ def _values(server: Connection, keys: list[bytes]) -> list[Any]:
         for key, kind in zip(keys, types, strict=True)
     ]
     values = list(map(_normal, types, ask_all(server, reads)))
+    for at, value in enumerate(values):
+        if value == {}:  # All its fields have expired, and Redis has not removed it yet.
+            types[at], times[at], values[at] = b"none", -2, 0
     hashes = [at for at, kind in enumerate(types) if kind == b"hash"]
     asked = [["HPEXPIRETIME", keys[at], "FIELDS", len(values[at]), *values[at]] for at in hashes]
     for at, field_times in zip(hashes, ask_all(server, asked), strict=True):

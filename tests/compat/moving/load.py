@@ -71,12 +71,15 @@ HPEXPIRE hash:{k} {ttl} FIELDS 1 {n}
 HEXPIRE hash:{k} 5000 FIELDS 1 sum
 HPERSIST hash:{k} FIELDS 1 sum
 HSETEX hash:{k} PX {ttl} FIELDS 1 {n} 1
+HSETEX hash:{k} FIELDS 1 {n} 1 EX 5000
+HEXPIRE hash:{k} 6000 FIELDS 1 sum XX
+HEXPIRE hash:{k} 7000 XX GT FIELDS 1 sum
 HGETDEL hash:{k} FIELDS 1 {n}
 MSETEX 2 text:{k} 1 text:{j} 2 EX 5000
 INCREX count:{k} EX 5000
 XADD stream:{k} IDMP producer {n} * field {n}
 """.strip().split("\n")
-"""A server refuses those that it is too old for."""
+"""A server refuses those that it does not know."""
 
 
 class Load:

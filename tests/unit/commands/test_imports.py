@@ -96,6 +96,18 @@ def test_restore_keeps_a_key_and_fields_that_have_expired() -> None:
     assert (copy.imported("HPERSIST k FIELDS 1 f"), copy("HGET k f")) == ([1], b"v")
 
 
+def test_an_importer_may_send_what_other_sources_take_and_redis_7_4_refuses() -> None:
+    node = Node()
+    for line in ("HSET h f v", "XADD s 1-1 f v", "XADD s 5-1 f v", "XDEL s 5-1"):
+        node(line)
+    for line in (
+        f"HPEXPIREAT h {1 << 50} FIELDS 1 f",
+        f"HPEXPIREAT h {PAST} XX LT FIELDS 1 f",
+        "XSETID s 2-1",
+    ):
+        assert node.refusal(line) and node.imported(line) in ([1], OK)
+
+
 def test_active_expiry_passes_each_held_key_once_also_after_a_restart() -> None:
     node = Node()
     for number in range(2 * EXPIRED_KEYS_MAX):

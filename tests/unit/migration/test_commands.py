@@ -49,6 +49,19 @@ def test_an_entry_keeps_its_id_and_its_idempotent_id(idempotent: str, options: s
     assert (keyspace(f"XADD k {idempotent} * f v"), keyspace("XLEN k")) == (b"%d-7" % NOON_MS, length)
 
 
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("HPEXPIREAT h 7 FIELDS 1 a NX", "HPEXPIREAT h 7 NX FIELDS 1 a"),
+        ("hsetex fields FXX fields 1 FIELDS 1 PXAT 7", "hsetex fields FXX PXAT 7 fields 1 FIELDS 1"),
+        ("HSETEX h PXAT 7 FIELDS 1 PXAT 1", "HSETEX h PXAT 7 FIELDS 1 PXAT 1"),
+        ("HSETEX h FIELDS x", "HSETEX h FIELDS x"),
+    ],
+)
+def test_options_come_before_the_fields(line: str, expected: str) -> None:
+    assert list(divided(line.encode().split())) == [expected.encode().split()]
+
+
 def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
     group = GroupValue(b"group", bytes(16), 0, [], {b"reader": NOON_MS}, (), {b"reader": NOON_MS - 1})
     data = encode_stream(StreamValue([], 0, bytes(16), bytes(16), bytes(16), 0, [group]), keeps_active=True)
