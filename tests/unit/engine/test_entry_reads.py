@@ -77,7 +77,7 @@ def test_users_keep_the_rules_that_they_had_at_the_start_of_the_entry() -> None:
     writes = [[b"ACL", b"DELUSER", b"u"], [AS, b"u", b"SET", b"a", b"1"], [AS, b"u", b"SET", b"b", b"1"]]
     script = [AS, b"u", b"EVAL_RO", b"return redis.call('GET', 'b')", b"0"]
     replies = twins.apply(writes, [], [(1, 0, [b"GET", b"a"]), (3, 0, script), (3, 0, [b"MGET", b"a", b"b"])])
-    assert b"can't access" in replies[4]
+    assert b"No permissions to access a key" in replies[4]
     assert replies[5] == encode([b"1", None], RESP3)
     later = twins.apply(writes[1:], [], [(0, 0, [b"GET", b"a"]), (2, 0, script), (2, 0, [b"GET", b"b"])])
     assert later[3].startswith(b"-NOPERM")

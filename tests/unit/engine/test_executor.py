@@ -72,7 +72,7 @@ def test_an_allowed_command_runs(run):
 
 def test_a_forbidden_command_changes_nothing(run):
     reply, value = run("SET b 1")
-    assert "keys" in reply.text and value is None
+    assert "key" in reply.text and value is None
 
 
 def test_a_command_that_fails_is_undone(run):
