@@ -239,6 +239,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _dry_runs_stay_at_the_limit,
         _CROWD,
+        first=1,
         shows=_DIFFERS,
     ),
     Mutation(
@@ -275,7 +276,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=16,
+        first=21,
         shows="no client has received",
     ),
     Mutation(
@@ -291,7 +292,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=9,
+        first=18,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(
