@@ -20,13 +20,13 @@ from typing import Any, Final, cast
 from zlib import crc32
 
 from msgspec import structs
+from respraft.migration.held_ttls import HeldTtls
 
 from respraft.commands.registry import lookup
 from respraft.engine.definition import Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import count_key, encode_counts, record_key
 from respraft.migration.commands import commands_of, divided
-from respraft.migration.held_ttls import HeldTtls
 from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.codec import HANDSHAKE, Codec, FrameReader, PeerProtocolError, encode_frame

@@ -115,7 +115,8 @@ def blocks_of_newer_servers():
 
 
 def is_in_redis_7_0(definition):
-    return not (definition.documentation or definition.level > 1 or definition.full_name in NEWER)
+    is_own = definition.documentation or definition.name.startswith(b"RAFT.")
+    return not (is_own or definition.level > 1 or definition.full_name in NEWER)
 
 
 DATA_COMMANDS: Final = [
