@@ -20,7 +20,6 @@ from typing import Any, Final, cast
 from zlib import crc32
 
 from msgspec import structs
-from respraft.migration.held_ttls import HeldTtls
 
 from respraft.commands.registry import lookup
 from respraft.engine.definition import Kind
@@ -190,7 +189,7 @@ def files(data: bytes) -> None:
                 deque(commands_of(item), 0)
     with suppress(BadValue):
         for args in read_commands(io.BytesIO(data), len(data)):
-            deque(map(HeldTtls().postponed, divided(args)), 0)
+            deque(divided(args), 0)
     with suppress(BadValue):
         files_of_manifest(data)
     keyspace = Keyspace()

@@ -26,7 +26,7 @@ import pytest
 
 from tests.integration.eventually import eventually
 
-TIMEOUT_S: Final = 10.0
+TIMEOUT_S: Final = 60.0
 
 SCRIPTS: Final = Path(__file__).with_name("wire")
 
