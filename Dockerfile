@@ -11,7 +11,7 @@ FROM python:3.11-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 RUN python -m venv /opt/respraft
-COPY pyproject.toml setup.py build_backend.py README.md LICENSE ./
+COPY pyproject.toml setup.py build_backend.py README.md LICENSE NOTICE ./
 COPY docs/respraft.1 docs/
 COPY respraft respraft
 RUN /opt/respraft/bin/pip install --no-cache-dir --disable-pip-version-check .
