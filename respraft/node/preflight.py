@@ -67,15 +67,18 @@ def check_certificates(config: Config) -> None:
 def exposures(config: Config) -> list[str]:
     """Return warnings about ports that other hosts can use without a password."""
     found = []
-    if is_exposed(config.client.listen) and not config.client.requirepass:
-        others = (
-            "client.trust_network is true, so anybody who can reach this port can read, change and delete "
-            "all data"
-            if config.client.trust_network
-            else "without a password, the node serves only clients on this host. Set client.requirepass "
-            "to serve others"
-        )
-        found.append(f"client.listen = {config.client.listen}: {others}")
+    for key, address, risk in (
+        ("listen", config.client.listen, "read, change and delete all data"),
+        ("sentinel_listen", config.client.sentinel_listen, "read all messages, and pause or close clients"),
+    ):
+        if is_exposed(address) and not config.client.requirepass:
+            others = (
+                f"client.trust_network is true, so anybody who can reach this port can {risk}"
+                if config.client.trust_network
+                else "without a password, the node serves only clients on this host. Set client.requirepass "
+                "to serve others"
+            )
+            found.append(f"client.{key} = {address}: {others}")
     if is_exposed(config.peer.listen) and not config.cluster.secret:
         found.append(
             f"peer.listen = {config.peer.listen}: peer.trust_network is true, so anybody who can reach this "

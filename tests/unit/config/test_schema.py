@@ -247,6 +247,13 @@ def test_there_is_no_warning_for_a_client_port_with_a_password() -> None:
     assert "can read, change and delete all data" in exposure
 
 
+def test_a_sentinel_port_that_other_hosts_can_reach_has_a_warning() -> None:
+    text = MINIMAL.replace("[client]", '[client]\nsentinel_listen = "0.0.0.0:26379"\ntrust_network = true')
+    [exposure] = exposures(parse(text))
+    assert exposure.startswith("client.sentinel_listen = 0.0.0.0:26379: ")
+    assert exposures(parse(text.replace("[client]", '[client]\nrequirepass = "pa55"'))) == []
+
+
 def test_the_password_may_come_from_a_file(tmp_path: Path) -> None:
     path = tmp_path / "password"
     path.write_text("pa55\n")
