@@ -194,6 +194,7 @@ class Server:
             send=bus.sender(Topic.APPLIED_INDEX),
             applied_index=self._applied_index,
             guaranteed=lambda: guaranteed_replicas(voters_of(node), node.node_id),
+            report_commit=self._report_commit,
         )
         self.fanout = FanOut(
             self._loop,

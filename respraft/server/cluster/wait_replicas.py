@@ -55,6 +55,7 @@ class ReplicaWaits(BusReceiver):
         send: Send,
         applied_index: Callable[[], Index],
         guaranteed: Callable[[], int],
+        report_commit: Callable[[NodeId], None] = lambda _follower: None,
     ) -> None:
         """Begin without blocked clients.
 
@@ -63,11 +64,13 @@ class ReplicaWaits(BusReceiver):
             send: Sends a bus message.
             applied_index: Returns the last entry that this node has applied.
             guaranteed: Returns how many other nodes have each acknowledged write.
+            report_commit: If this node leads, it tells a follower of all commits, without waiting for a tick.
         """
         self._loop = loop
         self._send_to = send
         self._applied_index = applied_index
         self._guaranteed = guaranteed
+        self._report_commit = report_commit
         self._positions: dict[NodeId, Index] = {}  # What the connected nodes have applied at least.
         self._waits: dict[object, _Wait] = {}  # By client.
         self._question: asyncio.Handle | None = None  # The next one.
@@ -166,6 +169,7 @@ class ReplicaWaits(BusReceiver):
         self._question = None
         if self._waits:
             for peer in self._positions:
+                self._report_commit(peer)
                 self._send_to(peer, b"")
             self._pause_s = pause_s
             self._question = self._loop.call_later(pause_s, self._ask, min(2 * pause_s, ASK_MAX_S))

@@ -23,6 +23,7 @@ class Nodes:
         self.timers = FakeTimers()
         self.applied = {1: 10, 2: 10, 3: 0}
         self.questions = 0
+        self.told_of_commit: list[NodeId] = []
         self.waits = self._make(1)
         self.others = {number: self._make(number) for number in (2, 3)}
         for number in self.others:
@@ -34,7 +35,11 @@ class Nodes:
             (self.waits if to == 1 else self.others[to]).on_bus_message(node_id, data)
 
         return ReplicaWaits(
-            self.timers, send=tell, applied_index=lambda: self.applied[node_id], guaranteed=lambda: 1
+            self.timers,
+            send=tell,
+            applied_index=lambda: self.applied[node_id],
+            guaranteed=lambda: 1,
+            report_commit=self.told_of_commit.append,
         )
 
     def wait(self, count: int, timeout_ms: int = 0) -> Reply | Deferred:
@@ -50,6 +55,12 @@ def test_a_majority_needs_no_question() -> None:
     nodes = Nodes()
     assert nodes.wait(1) == 1
     assert nodes.questions == 0
+
+
+def test_followers_learn_of_the_commit_without_a_tick() -> None:
+    nodes = Nodes()
+    nodes.wait(2)
+    assert nodes.told_of_commit == [2, 3]
 
 
 def test_a_client_waits_until_another_node_has_its_writes() -> None:
