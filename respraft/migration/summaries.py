@@ -19,7 +19,8 @@ STREAM: Final = "stream"
 
 _TYPES: Final = {Kind.LIST: "list", Kind.SET: "set", Kind.SORTED_SET: "zset", Kind.HASH: HASH}
 
-_HYPERLOGLOG: Final = b"HYLL"
+_HYPERLOGLOG: Final = (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
+"""How a dense and a sparse one begin."""
 _CACHED_COUNT: Final = slice(8, 16)
 """The part of a HyperLogLog that a read changes."""
 

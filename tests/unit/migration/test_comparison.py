@@ -51,6 +51,7 @@ def kinds(directory: Path, source: str, copy: str) -> list[str]:
         ("HSET k a 1 b 2", "HEXPIRE k 9 FIELDS 1 a", ["hash with other TTLs of fields"]),
         pytest.param(f"ZADD k {_MANY}", "ZINCRBY k 1e-9 m1099", [_VALUE], id="large"),
         ("PFADD k a", "PFADD k b", [_VALUE]),
+        ("SET k HYLLAND-00000001", "SET k HYLLAND-00000002", [_VALUE]),
         (_STREAM, "XDEL k 2-1", [_VALUE]),
         (_STREAM, "XSETID k 3-1", [_VALUE]),
         (_STREAM, "XACK k g 1-1", [_GROUPS]),
