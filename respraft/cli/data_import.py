@@ -42,12 +42,15 @@ from respraft.storage.interface import StorageFailed
 CATCH_UP_S: Final = 10.0
 """How long an import goes on after Ctrl-C, until the copy is up to date."""
 
+_FLUSH_FIRST: Final = "only FLUSHALL on the cluster before an import gives an exact copy"
+
 
 def run_import(arguments: argparse.Namespace, export: Export) -> int:
     """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
     server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
     source = _source(arguments)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.ExitStack() as stack:
         scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
         run = _Import(arguments, server, Path(stack.enter_context(scratch)), stack)
@@ -160,7 +163,8 @@ class _Import:
             print(line)
         print(
             f"respraft: {reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
-            "commands were copied, and stay in the cluster. Run the import again",
+            "commands were copied, and stay in the cluster. Run the import again. If the source "
+            f"deletes keys meanwhile, {_FLUSH_FIRST}",
             file=sys.stderr,
         )
 
@@ -193,11 +197,18 @@ class _Import:
         """Follow a running server. If the copy is to be verified, return a snapshot that it must equal."""
         self._begin(with_commands=True)
         with contextlib.closing(Replica(source, self._scratch)) as replica, _naming(source.address):
+            self._warn_of_present_keys()
             with shown(f"Importing {source.address}", None) as advance:
                 self._importer.load(RdbReader(replica.file), advance)
             with contextlib.closing(Follower(source, replica, self._importer)) as follower:
                 if behind := self._follow_to_the_end(source, follower):
                     raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
+                if follower.is_cut_off:
+                    print(
+                        f"respraft: {source.address} is a replica that has no link to its master. The copy "
+                        "lacks what the master has written since the link broke",
+                        file=sys.stderr,
+                    )
                 if not self._verifies:
                     return []
                 # The source may share an older snapshot that it is making for another replica.
@@ -206,6 +217,14 @@ class _Import:
                         pass
                 follower.follow_to(snapshot.offset)
                 return snapshot
+
+    def _warn_of_present_keys(self) -> None:
+        if count := self.target.count_keys():
+            print(
+                f"respraft: the cluster already has {count} keys. Those that the source lacks will stay, and "
+                f"its commands may add to them. If they are of an earlier import, {_FLUSH_FIRST}",
+                file=sys.stderr,
+            )
 
     def _follow_to_the_end(self, source: Server, follower: Follower) -> int:
         """Follow until Ctrl-C, or until the copy is equal. Return how many bytes it is behind."""

@@ -41,9 +41,10 @@ class Follower:
         self._importer = importer
         self._applied = self.offset = replica.offset
         """How far the stream was read."""
+        self.is_cut_off = False
+        """The source is a replica, and had no link to its master at the last look."""
         self._requests = hiredis.Reader()
-        # When Redis had sent how many bytes. The first look is to be caught up with as well.
-        self._looks = deque([(time.monotonic(), self._source_offset())])
+        self._looks: deque[tuple[float, int]] = deque()  # When Redis had sent how many bytes.
 
     def close(self) -> None:
         """Close the connection."""
@@ -63,13 +64,14 @@ class Follower:
             ServerFailed: One of the servers does not work.
         """
         looked_s = 0.0
+        self._looks.append((time.monotonic(), self._source_offset()))  # It is to be caught up with as well.
         while True:
             if not self._execute(READ_BYTES) or time.monotonic() - looked_s >= LOOK_S:
                 self._importer.target.finish()
                 behind_s = self._behind_s()
                 self._looks.append((time.monotonic(), self._source_offset()))
                 looked_s, offset = self._looks[-1]
-                behind = max(0, offset - self._applied)
+                behind = offset - self._applied
                 if is_done(behind, behind_s):
                     return behind
 
@@ -98,8 +100,17 @@ class Follower:
 
     def _source_offset(self) -> int:
         """Return how many bytes of commands Redis has sent to its replicas."""
-        for line in self._source.demand("INFO", "replication").split(b"\r\n"):
-            name, _, value = line.partition(b":")
-            if name == b"master_repl_offset":
-                return int(value)
-        raise ServerFailed(f"{self._source.server.address} does not tell its replication offset")
+        address = self._source.server.address
+        lines = self._source.demand("INFO", "replication").decode("utf-8", "replace").splitlines()
+        info = {name: value for name, _, value in [line.partition(":") for line in lines]}
+        if "master_repl_offset" not in info:
+            raise ServerFailed(f"{address} does not tell its replication offset")
+        offset = int(info["master_repl_offset"])
+        ids = {info[name] for name in ("master_replid", "master_replid2") if name in info}
+        if offset < self._applied or (ids and ids.isdisjoint(self._replica.ids)):
+            raise ServerFailed(
+                f"{address} no longer has the data that was copied: it has restarted or got another master, "
+                "or the address leads to several servers"
+            )
+        self.is_cut_off = info.get("master_link_status") == "down"
+        return offset

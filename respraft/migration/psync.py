@@ -50,7 +50,8 @@ class Replica:
         reply = self._begin("?", -1)
         if reply[0] != "+FULLRESYNC":
             raise ServerRefused(f"{server.address} does not accept replicas: {' '.join(reply)}")
-        self._id = reply[1]
+        self.ids = [reply[1]]
+        """The replication ids that the stream has had. A failover adds one."""
         self.offset = int(reply[2])
         """Where the stream begins. Redis counts its bytes."""
         self._received = self.offset
@@ -127,7 +128,7 @@ class Replica:
             time.sleep(RETRY_S if attempt else 0)
             try:
                 self._connection = Connection(self._server)
-                reply = self._begin(self._id, self._received + 1)
+                reply = self._begin(self.ids[-1], self._received + 1)
             except ServerRefused:
                 raise
             except ServerFailed:
@@ -137,6 +138,6 @@ class Replica:
                     f"the connection to {self._server.address} was lost for too long, and Redis no longer "
                     "has what was missed. Start the import again. A larger repl-backlog-size in Redis helps"
                 )
-            self._id = reply[1] if len(reply) > 1 else self._id
+            self.ids += [each for each in reply[1:2] if each != self.ids[-1]]
             return
         raise ServerFailed(f"the connection to {self._server.address} was lost and does not come back")

@@ -152,6 +152,11 @@ class Target:
         level = re.search(rb"raft_feature_level:(\d+)", reply) if isinstance(reply, bytes) else None
         return CURRENT if level is None else at_level(int(level[1]))
 
+    def count_keys(self) -> int:
+        """Return the number of keys in all databases; 0 if the user may not ask."""
+        reply = self.ask([b"INFO", b"keyspace"])
+        return sum(map(int, re.findall(rb":keys=(\d+)", reply))) if isinstance(reply, bytes) else 0
+
     def _flush(self, *, ordered: bool) -> None:
         batch = self._open[ordered]
         if batch.steps:

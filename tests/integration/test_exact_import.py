@@ -5,13 +5,17 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 import redis
 
+from respraft.migration.follow import Follower
 from respraft.migration.hold import Hold
+from respraft.migration.importer import Importer
+from respraft.migration.psync import Replica
 from respraft.migration.target import Target
 from respraft.net.client import Connection, ServerFailed, packed, parse_server
 from tests.compat.moving.move import move
@@ -216,6 +220,59 @@ def test_a_replica_is_followed_in_the_database_of_its_stream(place: str, tmp_pat
                 process.communicate()
         assert process.returncode == 0
         assert (contents(port(place), 5), contents(port(place))) == (contents(port_of(master), 5), {})
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_source_that_has_lost_its_history_is_not_caught_up_with(
+    place: str, tmp_path: Path, has_snapshot: bool
+) -> None:
+    """The second server is the first one after a crash, before the replica's thread has noticed that."""
+    with contextlib.ExitStack() as stack:
+        before = stack.enter_context(redis_server(tmp_path, *AT_ONCE))
+        replica = Replica(parse_server(url(before)), tmp_path)
+        stack.callback(list, iter(lambda: replica.stream.read(1000), b""))  # Its end closes its file.
+        stack.callback(replica.close)
+        importer = Importer(Target(stack.enter_context(Connection(parse_server(place)))))
+        if has_snapshot:  # It has the replication id.
+            eventually(lambda: before.info()["slave0"]["state"] == "online")
+            before.save()
+            before.set("lost", "x" * 1000)
+        after = stack.enter_context(redis_server(tmp_path if has_snapshot else tmp_path / "empty"))
+        follower = Follower(parse_server(url(after)), replica, importer)
+        stack.callback(follower.close)
+        follower.follow_to(before.info()["master_repl_offset"])
+        with pytest.raises(ServerFailed, match="no longer has the data that was copied"):
+            follower.follow(lambda _behind, _behind_s: True)
+
+
+def test_an_import_that_is_terminated_cleans_up_and_the_next_one_warns_of_its_keys(
+    place: str, tmp_path: Path
+) -> None:
+    with redis_server(tmp_path, *AT_ONCE) as source:
+        source.set("deleted", 1)
+        with importing("--scratch", tmp_path, url(source), place) as process:
+            assert process.stdout is not None
+            assert "already has" not in "".join(takewhile(lambda line: "Up to" not in line, process.stdout))
+            process.terminate()
+            text = process.stdout.read()
+        assert process.returncode == 1 and "at least 1 keys" in text and "FLUSHALL" in text
+        assert not list(tmp_path.glob("respraft-import-*"))
+        source.delete("deleted")
+        assert "already has 1 keys" in respraft("import", "--until-equal", url(source), place).stderr
+
+
+def test_the_import_says_that_its_source_is_a_replica_without_a_master(place: str, tmp_path: Path) -> None:
+    with redis_server(tmp_path / "master", *AT_ONCE) as master:
+        follows = ("--replicaof", "127.0.0.1", str(port_of(master)))
+        with redis_server(tmp_path / "replica", *AT_ONCE, *follows) as replica:
+            eventually(lambda: replica.info()["master_link_status"] == "up")
+            with importing(url(replica), place) as process:
+                assert process.stdout is not None
+                next(line for line in process.stdout if "Up to date" in line)
+                master.config_set("requirepass", "secret")
+                replica.client_kill_filter(_type="master")
+                process.send_signal(signal.SIGINT)
+                assert "has no link to its master" in process.stdout.read()
 
 
 @pytest.mark.requires_tool(REDIS_8)
