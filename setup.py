@@ -10,7 +10,8 @@ modules cannot be compiled (tests/project/test_build.py checks the first two):
   version 2.4 raises SystemError for a slice of bytes that ends before it begins, which GETRANGE used.
 
 mypyc turns a generator expression into a list. So a compiled module must not return one over rows: it would
-read and charge all of them, and a compiled node would differ from an interpreted one.
+read and charge all of them, and a compiled node would differ from an interpreted one. It also turns
+an integer into a float to compare it with a `float`, which rounds above 2^53. With `int | float` it does not.
 """
 
 import os

@@ -32,7 +32,7 @@ class Waits:
     the function runs again (`server/clients/blocking.py`).
     """
 
-    timeout: Callable[[list[bytes]], float | None]
+    timeout: Callable[[list[bytes]], int | float | None]
     """Returns the time in ms, for `check_timeout`. None: the command does not block. May raise ReplyError."""
     type: int
     """The type of the keys. Keys of other types do not concern the client."""
@@ -69,8 +69,11 @@ def check_seconds(ctx: Context, text: bytes) -> None:
     check_timeout(ctx, _parse_seconds(text))
 
 
-def check_timeout(ctx: Context, timeout_ms: float) -> None:
-    """Raise ReplyError unless a client can wait for so long. What is accepted up to 0 means no timeout."""
+def check_timeout(ctx: Context, timeout_ms: int | float) -> None:
+    """Raise ReplyError unless a client can wait for so long. What is accepted up to 0 means no timeout.
+
+    With `float` alone, compiled code would round the integers that it compares, and accept other timeouts.
+    """
     if 0 <= timeout_ms <= PLAIN_TIMEOUT_MS_MAX:
         return
     if not ctx.compat.redis_7_4:

@@ -347,7 +347,7 @@ class BlockedClients:
             ReplyError: The timeout makes no sense, or there are too many keys.
         """
         assert definition.waits is not None, "the caller has checked this"
-        timeout_ms = definition.waits.timeout(args) or 0.0
+        timeout_ms = definition.waits.timeout(args) or 0
         if not 0 <= timeout_ms <= PLAIN_TIMEOUT_MS_MAX:
             self._owner.ready_keys().check_timeout(timeout_ms)
         blocked = BlockedClient(client, database, definition, args)
