@@ -5,7 +5,8 @@ key changes, and forgets the key. In broadcast mode a client hears of all change
 
 An invalidation leaves behind the replies of the same turn, so it never overtakes the value that it concerns.
 Without REDIRECT, a client gets the replies and the invalidations of a turn together. So it never uses an old
-value after its own write.
+value after its own write. The reply comes first, unless a blocked client gets an element and tracks none of
+its keys: as in Redis, it then knows what has changed before the push.
 
 The reply to a long read comes later, and shows the keys as they were when it began. If they have changed
 meanwhile, their invalidation follows the reply.
@@ -214,6 +215,7 @@ class TrackingTable(EffectReceiver):
     def runs_local(self, client: Client, definition: Definition | ReplyError, args: Args) -> None:
         """Note that a client runs a local command, a refused one, or one that may wait for a key."""
         assert client.tracking is not None, "the caller has checked this"
+        client.tracking.group = None  # A blocking command that was refused at once has left its own.
         if isinstance(definition, ReplyError):
             client.tracking.caching = False
         elif definition.waits is not None:
@@ -240,6 +242,17 @@ class TrackingTable(EffectReceiver):
                 self._tell(client, keys)
 
         self._effects.when_delivered().when_resolved(tell)
+
+    def tells_before_reply(self, client: Client) -> bool:
+        """Tell whether a client waits in a blocking write that no invalidation for it can concern."""
+        tracking = client.tracking
+        if tracking is None or tracking.broadcast or tracking.group is None or len(tracking.group.reads) != 1:
+            return False
+        args = tracking.group.reads[0][1]  # See `runs_local`.
+        definition = self._table.check(args)
+        if isinstance(definition, ReplyError) or definition.waits is None or definition.flags & READONLY:
+            return False
+        return not any(client.id in self._by_key.get(key, ()) for key in keys_of(definition, args))
 
     def answered(self, client: Client, answer: Answer) -> None:
         """Note which keys a client has read, and which revisions are its own."""

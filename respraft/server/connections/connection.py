@@ -430,7 +430,9 @@ class ClientConnection(ClientSocket):
         group, self._group = self._group, None
         if self._transport is None:
             return
+        is_last = False
         if self.tracking is not None:
+            is_last = group is None and self._server.tracking.tells_before_reply(self)
             self._server.tracking.answered(self, answer)
         if self._slow_log.without_client and group is not None:
             self._slow_log.answered(self, group)
@@ -467,11 +469,12 @@ class ClientConnection(ClientSocket):
         else:  # The client gets the invalidations of this turn with the reply, before it looks at its cache.
             self.in_flight = True
             self.hold_messages()
-            self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data))
+            self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data, is_last))
 
-    def _reply_with_messages(self, data: bytes, _delivered: Reply) -> None:
+    def _reply_with_messages(self, data: bytes, is_last: bool, _delivered: Reply) -> None:
         self.in_flight = False
-        self._reply(data + self._release_messages())
+        messages = self._release_messages()
+        self._reply(messages + data if is_last else data + messages)
 
     def _reply(self, data: bytes) -> None:
         """Write replies, and continue with the next commands."""
