@@ -84,6 +84,8 @@ class _NewerRedis(_Released):
         of hash fields."""
         self.set_conditions: Final = level >= 3
         """SET has IFEQ, IFNE, IFDEQ and IFDNE."""
+        self.options_follow_fields: Final = level >= 3
+        """HGETEX, HSETEX, HEXPIRE and its variants take options behind their fields, too."""
         self.scans_names_only: Final = level >= 3
         """HSCAN has NOVALUES, and ZSCAN has NOSCORES."""
         self.more_bit_operators: Final = level >= 3

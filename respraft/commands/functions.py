@@ -34,7 +34,7 @@ from respraft.engine.documentation import help_reply
 from respraft.engine.executor import CallingContext
 from respraft.engine.glob import compile_glob
 from respraft.engine.numbers import parse_int64
-from respraft.engine.scripting import decode_function, function_key
+from respraft.engine.scripting import decode_function, function_key, may_write_error
 from respraft.keyspace.system_tables import SystemTable
 from respraft.lua.functions import library_name, not_loadable
 from respraft.rdb.dump import seal, unseal
@@ -234,7 +234,7 @@ def _call(ctx: CallingContext, args: Args, *, must_read: bool) -> Reply:
     library, function, flags = decode_function(stored)
     reads = "no-writes" in flags
     if must_read and not reads:
-        raise ReplyError("ERR", "Can not execute a script with write flag using *_ro command.")
+        raise may_write_error()
     scripting = ctx.executor.scripting
     found = _find(ctx.keyspace.libraries, library)
     if found is None:

@@ -4,6 +4,7 @@ HGETEX, HSETEX and HGETDEL, which Redis 7.4 lacks, have the replies of Valkey 9.
 without `Compat.redis_7_4`.
 """
 
+from collections.abc import Collection
 from typing import Final
 
 from respraft.commands.expiry import (
@@ -23,6 +24,7 @@ from respraft.engine.effects import HASH_EVENT
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import NO_EXPIRE_TIME
+from respraft.rdb.primitives import as_integer
 from respraft.resp.errors import ReplyError, invalid_expire_time, syntax_error
 
 NO_FIELD: Final = NO_KEY
@@ -34,6 +36,10 @@ _DELETED: Final = 2
 
 _LATEST_MS: Final = (1 << 46) - 1
 """The latest expire time of a field in Redis, in the year 4199."""
+
+_CONDITIONS: Final = (b"NX", b"XX", b"GT", b"LT")
+_TWO_CONDITIONS: Final = ({b"XX", b"GT"}, {b"XX", b"LT"})
+"""Redis takes one condition. Valkey and the earlier feature levels take these, too."""
 
 _SET_OPTIONS: Final = (b"NX", b"XX", b"FNX", b"FXX", b"KEEPTTL")
 """Options of HSETEX. The first four: set only if the key, or all fields, are missing or present."""
@@ -129,6 +135,7 @@ def _open_with_fields(
 @command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
 def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
     """Return the values of fields, and change their TTL."""
+    args = _options_first(ctx, args, 2, (*TIME_UNITS, b"PERSIST"))
     at = _find_fields(args, 2)
     options = parse_options(args[2:at], 0, (b"PERSIST",))
     fields = _parse_fields(args, at)
@@ -154,6 +161,7 @@ def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
 @command("HSETEX", arity=-6, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=60, work_each=30)
 def hsetex(ctx: Context, args: Args) -> int:
     """Set fields with one TTL, if the conditions allow it; return 1 if so."""
+    args = _options_first(ctx, args, 2, (*TIME_UNITS, *_SET_OPTIONS), args_each=2)
     at = _find_fields(args, 2)
     options = parse_options(args[2:at], 0, _SET_OPTIONS)
     if options.flags >= {b"FNX", b"FXX"}:
@@ -196,10 +204,13 @@ def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
 
 def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]:
     """Do what HEXPIRE does, with a time in any unit."""
+    args = _options_first(ctx, args, 3, _CONDITIONS)
     if ctx.compat.redis_7_4 and not ctx.imports.is_writing:  # Valkey takes more conditions, and later times.
         changed = ctx.open(Hash, args[1])
         expire_at = _parse_limited_expiry(ctx, args[2], unit, command)
-        at = 4 if args[3].upper() in (b"NX", b"XX", b"GT", b"LT") else 3
+        at = 4 if args[3].upper() in _CONDITIONS else 3
+        if len(args) > 7 and {args[3].upper(), args[4].upper()} in _TWO_CONDITIONS:
+            at = 5
         conditions = parse_conditions(args[3:at])
         fields = _counted_fields(ctx, args, at, "Parameter `numFields` should be greater than 0")
     else:
@@ -295,6 +306,21 @@ def _parse_fields(
     if number < 1 or number * args_each != len(rest):
         raise refusal or _wrong_number()
     return rest
+
+
+def _options_first(
+    ctx: Context, args: Args, start: int, options: Collection[bytes], args_each: int = 1
+) -> Args:
+    """Return a command with all options in front of FIELDS. Redis 8.8 takes them behind the fields, too."""
+    if ctx.compat.options_follow_fields:
+        for at in range(start, len(args) - 2):
+            if args[at].upper() == b"FIELDS":
+                count = as_integer(args[at + 1]) or 0
+                end = at + 2 + count * args_each
+                if count > 0 and end < len(args) and args[end].upper() in options:
+                    return [*args[:at], *args[end:], *args[at:end]]
+                break
+    return args
 
 
 def _find_fields(args: Args, start: int) -> int:

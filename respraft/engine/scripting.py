@@ -299,6 +299,8 @@ class Scripting:
             spend_on_code(self._ctx, text)
         interpreter = self.interpreter
         script = interpreter.compile(text)
+        if must_read and not script.read_only and text.startswith(b"#!") and self._ctx.compat.redis_7_4:
+            raise may_write_error()
         self._begin(read_only=must_read or script.read_only)
         try:
             return interpreter.run(script, args[3:], keys, self, self._seed())
@@ -512,6 +514,11 @@ class Scripting:
         if definition is None:
             return None
         return user is None or user.denial(definition, args) is None
+
+
+def may_write_error() -> ReplyError:
+    """Return the error of EVAL_RO and FCALL_RO for code whose flags lack `no-writes`."""
+    return ReplyError("ERR", "Can not execute a script with write flag using *_ro command.")
 
 
 def _published(args: Args) -> Definition | None:

@@ -31,6 +31,11 @@ local function put(kind, value)
   if length >= AT_ONCE then send_on() end
 end
 
+-- Python would get -0 as the integer 0.
+local put_double = not core.redis_version and put or function(kind, value)
+  return put(kind, value == 0 and 1 / value < 0 and "-0" or value)
+end
+
 local function put_plain(value)
   length = length + 1
   list[length] = value
@@ -85,7 +90,7 @@ local function add_table(contents, depth)
   value = rawget(contents, "ok")
   if type(value) == "string" then return put("status", value) end
   value = rawget(contents, "double")
-  if type(value) == "number" then return put("double", value) end
+  if type(value) == "number" then return put_double("double", value) end
   value = rawget(contents, "big_number")
   if type(value) == "string" then return put("big_number", value) end
   value = rawget(contents, "verbatim_string")

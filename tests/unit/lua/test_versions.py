@@ -25,6 +25,9 @@ OTHER_COMMANDS: Final = (
     f"EVALSHA {'a' * 40} x",
     f"EVALSHA_RO {'a' * 40} 1",
     "EVALSHA a x",
+    "EVAL_RO '#!lua\nreturn 1' 0",
+    "EVAL_RO '#!lua flags=allow-oom\nreturn 1' 0",
+    "EVAL_RO '#!lua flags=no-writes\nreturn 1' 0",
     "FUNCTION LOAD '#!lua name=a\nos.clock()'",
     """FUNCTION LOAD '#!lua name=a\nlocal version = redis.REDIS_VERSION:sub(1, 4)
     redis.register_function("f", function() return {version, type(os.clock())} end)'""",

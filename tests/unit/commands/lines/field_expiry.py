@@ -42,9 +42,16 @@ _OF_REDIS: Final = st.one_of(
     joined(line(one_of(b"HTTL HPTTL HEXPIRETIME HPEXPIRETIME HPERSIST"), KEY), _FIELDS),
 )
 
+
+def _is_not_of_valkey(args: list[bytes]) -> bool:
+    return {word.upper() for word in args[3:5]} not in ({b"XX", b"GT"}, {b"XX", b"LT"})
+
+
 FIELD_EXPIRY: Final = st.one_of(
-    _OF_REDIS,
-    _OF_REDIS.map(lambda args: [b"x" if word == b"fields" else word for word in args]),
+    _OF_REDIS.filter(_is_not_of_valkey),
+    _OF_REDIS.filter(_is_not_of_valkey).map(
+        lambda args: [b"x" if word == b"fields" else word for word in args]
+    ),
     HASHES,
 )
 """The commands of Redis 7.4."""
