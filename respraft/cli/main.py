@@ -16,10 +16,11 @@ Exit codes:
 
 import argparse
 import logging
+import re
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from respraft import version as build
 from respraft.cli import data, inspection
@@ -35,6 +36,12 @@ DEFAULT_PORT: Final = 7001
 DEFAULT_DIRECTORY: Final = Path("data")
 
 _LOG: Final = logging.getLogger("respraft.cli")
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        """Exit with a message that has no password. argparse repeats the arguments that it does not take."""
+        super().error(re.sub(r"://.*@", "://...@", message, flags=re.DOTALL))
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -65,9 +72,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def make_parser() -> argparse.ArgumentParser:
     """Return the parser of the program. The manual page and the shells' completion are made from it."""
-    parser = argparse.ArgumentParser(
-        prog="respraft", description="A consensus server that speaks the Redis protocol."
-    )
+    parser = _Parser(prog="respraft", description="A consensus server that speaks the Redis protocol.")
     version = f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
     parser.add_argument("--version", action="version", version=version)
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")

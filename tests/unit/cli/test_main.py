@@ -405,3 +405,10 @@ def test_importing_the_package_loads_only_what_is_used() -> None:
 def test_the_package_has_no_other_names() -> None:
     with pytest.raises(AttributeError, match="module 'respraft' has no attribute 'nothing'"):
         respraft.nothing  # noqa: B018
+
+
+@pytest.mark.parametrize("before", [[], ["import", "dump.rdb", "127.0.0.1:7001"]])
+def test_a_misplaced_url_is_shown_without_its_password(before, capsys):
+    with pytest.raises(SystemExit):
+        main.main([*before, "redis://me:s3 c@ret@source:6379"])
+    assert "redis://...@source:6379" in capsys.readouterr().err
