@@ -20,7 +20,10 @@ LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{commit}" for commit in COMMITS.v
 
 def assert_shows(cluster: Cluster, path: Path, *, strings_only: bool = False) -> None:
     expected: dict[str, Any] = json.loads(path.read_text())
-    assert shown(cluster, strings_only=strings_only) == expected
+    found = shown(cluster, strings_only=strings_only)
+    if "users" in found:  # Redis 7.4 shows this flag for each user that lacks the opposite one.
+        found["users"] = found["users"].replace(" sanitize-payload", "")
+    assert found == expected
     for database in range(16):
         with plain_client(cluster, database=database) as client:
             count = sum(key.startswith(f"{database} ") for key in expected)
