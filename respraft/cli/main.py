@@ -72,7 +72,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def make_parser() -> argparse.ArgumentParser:
     """Return the parser of the program. The manual page and the shells' completion are made from it."""
-    parser = _Parser(prog="respraft", description="A consensus server that speaks the Redis protocol.")
+    parser: argparse.ArgumentParser = _Parser(
+        prog="respraft", description="A consensus server that speaks the Redis protocol."
+    )
     version = f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
     parser.add_argument("--version", action="version", version=version)
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")

@@ -48,7 +48,7 @@ def test_random_pipelines_get_the_replies_of_redis(
     shared_cluster: Cluster, redis: RedisServer, family: str, data: st.DataObject
 ) -> None:
     """A node runs the commands of a pipeline together if they are alike. So they are sorted here."""
-    lines = data.draw(st.lists(FAMILIES[family].filter(_is_comparable), min_size=4, max_size=60))
+    lines = list(filter(_is_comparable, data.draw(st.lists(FAMILIES[family], min_size=4, max_size=60))))
     lines.sort(key=lambda args: (args[0], len(args)))
     pipeline = [[b"FLUSHALL"]]
     while lines:

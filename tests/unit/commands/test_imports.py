@@ -102,7 +102,7 @@ def test_an_importer_may_send_what_other_sources_take_and_redis_7_4_refuses() ->
         node(line)
     for line in (
         f"HPEXPIREAT h {1 << 50} FIELDS 1 f",
-        f"HPEXPIREAT h {PAST} XX LT FIELDS 1 f",
+        f"HPEXPIREAT h {PAST} XX XX LT FIELDS 1 f",
         "XSETID s 2-1",
     ):
         assert node.refusal(line) and node.imported(line) in ([1], OK)
