@@ -297,6 +297,8 @@ def compare(
     database = 0
     for args in commands:
         theirs = _run_in_redis(redis, args)
+        if args[0].upper() == b"SET" and len(args) > 4:  # Redis keeps a key of the past until it looks at it.
+            redis.run([b"EXISTS", args[1]])
         if args[0] == b"SELECT" and len(args) == 2:  # The connection's, hence not for the machine.
             database = int(args[1]) if theirs == b"+OK\r\n" else database
             continue
