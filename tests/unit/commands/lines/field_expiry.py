@@ -61,7 +61,12 @@ FIELD_EXPIRY_OF_VALKEY: Final = st.one_of(
     joined(line(b"HGETEX", KEY), options(_TIME, line(one_of(b"PERSIST persist KEEPTTL")), most=2), _FIELDS),
     joined(
         line(b"HSETEX", KEY),
-        options(_TIME, line(one_of(b"KEEPTTL keepttl FNX FXX NX XX PERSIST")), most=3),
+        options(_TIME, line(one_of(b"KEEPTTL keepttl FNX FXX PERSIST")), most=3),
+        _PAIRS,
+    ),
+    joined(  # Valkey looks at NX and XX before it checks the time.
+        line(b"HSETEX", KEY),
+        options(line(b"EXAT", one_of(b"4102444800 1")), line(one_of(b"KEEPTTL FNX FXX NX XX")), most=3),
         _PAIRS,
     ),
     joined(line(b"HGETDEL", KEY), _FIELDS),
