@@ -1,25 +1,22 @@
 """The fixtures of all applications. A test that fails shows what the nodes and the application printed."""
 
-import fcntl
 import gc
 import os
 import shutil
-import subprocess
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.compat.applications.trial import NODE_SOURCES, Trial
-from tests.integration.cluster import PATIENT, REPOSITORY, STEADY, Cluster, merged
+from tests.compat.applications import node_packages
+from tests.compat.applications.trial import Trial
+from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
 
 ALWAYS: Final = {"test_celery.py", "test_lock.py"}
 """The modules that `make test-all` runs as well. The packages that they need are in the extra `test`."""
 
 _ALL: Final = os.environ.get("ALL_APPLICATIONS") == "1"
-
-_NODE_INSTALLED: Final = REPOSITORY / "build" / "applications-node"
 
 _OUTPUT_SHOWN: Final = 8000
 """Characters of each output that a failure shows."""
@@ -46,24 +43,7 @@ def node_path() -> str:
     """Install the packages of `node/package.json`, and return where they are."""
     if shutil.which("npm") is None:
         pytest.skip("npm is missing: install Node.js 20 or newer")
-    _NODE_INSTALLED.mkdir(parents=True, exist_ok=True)
-    lock = _NODE_INSTALLED / "package-lock.json"
-    with (_NODE_INSTALLED / "lock").open("w") as others:
-        fcntl.flock(others, fcntl.LOCK_EX)  # Tests run in several processes.
-        wanted = (NODE_SOURCES / lock.name).read_bytes()
-        if not lock.exists() or lock.read_bytes() != wanted:
-            shutil.copy(NODE_SOURCES / "package.json", _NODE_INSTALLED)
-            lock.write_bytes(wanted)
-            try:
-                subprocess.run(
-                    ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"],
-                    cwd=_NODE_INSTALLED,
-                    check=True,
-                )
-            except BaseException:
-                lock.unlink()
-                raise
-    return str(_NODE_INSTALLED / "node_modules")
+    return node_packages.install()
 
 
 @pytest.hookimpl(wrapper=True)
