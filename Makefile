@@ -67,7 +67,7 @@ format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct b
 	$(BIN)/ruff check --fix-only --show-fixes
 	$(BIN)/ruff format
 
-bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against redis-server, etcd and pysyncobj; takes minutes
+bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against the newest redis-server, etcd and pysyncobj; takes half an hour. ARGS="--quick"
 	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
 
 soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30

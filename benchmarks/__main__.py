@@ -2,7 +2,8 @@
 
 All peers run at the same time and take turns, workload by workload and run by run, in an order that rotates:
 on a shared machine the minutes differ more than the peers, and only neighbours in time compare. While one is
-measured the others are stopped (SIGSTOP). The table is made of medians.
+measured the others are stopped (SIGSTOP). The table is made of medians. The rows of `applications.py` get
+new servers for each scene, so that no row inherits the data of another.
 
 A workload that fails on a peer leaves a gap in the table, and the exit code is 1; so it is where `--compare`
 finds that something has become slower. A long run can be made in pieces: with `--add` the workloads that the
@@ -11,24 +12,31 @@ file of `--json` has already are kept and not measured again.
 
 import argparse
 import json
+import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+import redis
+
+from benchmarks import applications
 from benchmarks.compare import compare, read, render_changes
-from benchmarks.load import Volume, fill, measure
-from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped
-from benchmarks.peers import EtcdCluster, Peer, RedisServer, RespraftCluster
+from benchmarks.load import Volume, fill
+from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped, wait_until_quiet
+from benchmarks.peers import EtcdCluster, Peer, RedisServer, RespraftCluster, not_installed
 from benchmarks.picture import draw
 from benchmarks.pysyncobj import PysyncobjCluster
-from benchmarks.table import BRIEF, COLUMNS, Medians, medians, render
+from benchmarks.table import BRIEF, COLUMNS, MEASURE, Medians, medians, render
 from benchmarks.workload import (
+    BULLMQ,
     DATA_TYPES,
     FULL,
+    IDLE,
     KEYS,
     READS,
     SCRIPTS,
@@ -38,21 +46,30 @@ from benchmarks.workload import (
     Workload,
 )
 from respraft.cli.bench import Figures, LoadFailed
+from tests.compat.applications import node_packages
+from tests.integration.cluster import Settings
 
 PEERS: Final = (RespraftCluster, RedisServer, EtcdCluster, PysyncobjCluster)
 
 _QUICK_REQUESTS: Final = 10_000
+_QUICK_KEYS: Final = 20_000
 
 
 @dataclass(slots=True)
 class _Result:
     measurements: list[Measurement] = field(default_factory=list)
-    failures: int = 0
+    failures: list[str] = field(default_factory=list)
 
-    def sort(self) -> None:
+    def sort(self, order: Sequence[Workload]) -> None:
         """Bring what came in pieces into the order of the table."""
-        places = {workload.title: place for place, workload in enumerate((*FULL, *DATA_TYPES, *SCRIPTS))}
+        titles = dict.fromkeys(workload.title for workload in (*order, *FULL, *DATA_TYPES, *SCRIPTS))
+        places = {title: place for place, title in enumerate(titles)}
         self.measurements.sort(key=lambda one: places.get(one.workload, len(places)))
+
+    def fail(self, what: str, reason: object) -> None:
+        """Note that something gave no figure."""
+        self.failures.append(what)
+        print(f"{what} failed: {reason}", file=sys.stderr)
 
 
 def main() -> int:
@@ -62,35 +79,36 @@ def main() -> int:
     kept = _kept(options.json) if options.add else None
     result = _Result(_measurements(kept) if kept else [])
     known = {one.workload for one in result.measurements}
-    workloads = [one for one in _workloads(options) if one.title not in known and _chosen(one, options.only)]
-    peers = _present([kind() for kind in PEERS if not options.peers or kind.name in options.peers])
-    if options.against:
-        peers.append(RespraftCluster(installed=options.against.resolve()))
+    order = _workloads(options)
+    workloads = _runnable(
+        result, [one for one in order if one.title not in known and _chosen(one, options.only)]
+    )
+    peers = _present(_peers(options))
     if not peers or not (workloads or kept):
         print("nothing to measure", file=sys.stderr)
         return 2
-    with tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-bench-") as home, ExitStack() as stack:
+    with tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-bench-") as home:
         machine = Machine(**kept["machine"]) if kept else examine(Path(home))
-        versions = dict(kept["versions"]) if kept else {}
-        for peer in peers if workloads else ():
-            versions[peer.name] = peer.version()
-            stack.callback(peer.stop)
-            peer.start(Path(home) / peer.name)
-        filled = False
-        for workload, run in _turns(workloads, options):
-            if workload.command in READS and not filled:
-                filled = True
-                for peer in peers:
-                    fill(peer)
-            _measure_one(result, peers, workload, run, Volume(options.requests))
-            result.sort()
-            if options.json:  # After each: what was measured stays, whatever ends the run.
-                options.json.write_text(_document(machine, versions, result.measurements), encoding="utf-8")
+    versions = dict(kept["versions"]) if kept else {}
+    versions |= {peer.name: peer.version() for peer in peers if any(map(peer.takes, workloads))}
+    if kept and (then := kept["versions"].get(MEASURE)) not in (None, versions.get(MEASURE)):
+        print(f"{options.json} was measured with Redis {then}. Choose that one with --redis", file=sys.stderr)
+        return 2
+    for scene in dict.fromkeys(workload.scene for workload in workloads):
+        together = [workload for workload in workloads if workload.scene == scene]
+        with _running(options, together) as running:
+            for _ in _measure_scene(result, running, together, options):
+                result.sort(order)
+                if options.json:  # After each: what was measured stays, whatever ends the run.
+                    document = _document(machine, versions, result.measurements)
+                    options.json.write_text(document, encoding="utf-8")
     cells = medians(result.measurements)
     _print_result(machine, versions, cells, result.measurements, BRIEF if options.brief else tuple(COLUMNS))
-    if options.picture:
+    if options.picture and any(workload != IDLE for workload, _peer in cells):
         options.picture.write_text(draw(cells), encoding="utf-8")
-    regressions = _compare(cells, options.compare) if options.compare else 0
+    regressions = _compare(cells, versions, options.compare) if options.compare else 0
+    for what, times in Counter(result.failures).items():
+        print(f"FAILED {times} time(s): {what}")
     return 1 if result.failures or regressions else 0
 
 
@@ -102,6 +120,11 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--full", action="store_true", help="also 1 and 256 clients, P=64, 10 KB values, other nodes"
     )
+    parser.add_argument("--applications", action="store_true", help="only what applications send")
+    parser.add_argument(
+        "--many-keys", type=int, help=f"keys in the rows about many keys (default {applications.MANY_KEYS:,})"
+    )
+    parser.add_argument("--redis", help="the program of redis-server (default: the newest on PATH)")
     parser.add_argument("--types", action="store_true", help="commands of all data types")
     parser.add_argument("--scripts", action="store_true", help="scripts and transactions")
     parser.add_argument("--only", action="append", help="workloads whose title contains this, e.g. 'SET 50'")
@@ -120,6 +143,9 @@ def _parse() -> argparse.Namespace:
     options = parser.parse_args()
     if options.add and not options.json:
         parser.error("--add needs --json")
+    if options.against and not (options.against / "respraft" / "__main__.py").exists():
+        parser.error(f"--against: there is no package respraft in {options.against}")
+    options.many_keys = options.many_keys or (_QUICK_KEYS if options.quick else applications.MANY_KEYS)
     if options.quick:
         options.runs, options.requests = 1, _QUICK_REQUESTS
     return options
@@ -128,7 +154,85 @@ def _parse() -> argparse.Namespace:
 def _workloads(options: argparse.Namespace) -> Sequence[Workload]:
     if options.scripts:
         return SCRIPTS
-    return FULL if options.full else DATA_TYPES if options.types else STANDARD
+    if options.full or options.types:
+        return FULL if options.full else DATA_TYPES
+    rows = applications.workloads(options.many_keys)
+    titles = {row.title for row in rows}
+    return rows if options.applications else [*rows, *(one for one in STANDARD if one.title not in titles)]
+
+
+def _runnable(result: _Result, workloads: Sequence[Workload]) -> Sequence[Workload]:
+    """Install BullMQ if a workload needs it, or leave that workload out."""
+    others = [workload for workload in workloads if workload.command != BULLMQ]
+    if len(others) == len(workloads):
+        return workloads
+    if reason := not_installed("node", "npm"):
+        print(f"{BULLMQ} is left out: {reason}. Install Node.js 20 or newer", file=sys.stderr)
+        return others
+    try:
+        node_packages.install()
+    except subprocess.CalledProcessError as error:
+        result.fail("the installation of BullMQ", error)
+        return others
+    return workloads
+
+
+def _peers(options: argparse.Namespace, settings: Settings | None = None) -> list[Peer]:
+    every = (
+        RespraftCluster(settings=settings),
+        RedisServer(options.redis),
+        EtcdCluster(),
+        PysyncobjCluster(),
+    )
+    peers: list[Peer] = [peer for peer in every if not options.peers or peer.name in options.peers]
+    if options.against:
+        peers.append(RespraftCluster(installed=options.against.resolve(), settings=settings))
+    return peers
+
+
+@contextmanager
+def _running(options: argparse.Namespace, workloads: Sequence[Workload]) -> Iterator[list[Peer]]:
+    """New servers for the workloads of one scene."""
+    peers = _peers(options, applications.settings(workloads[0]))
+    peers = [peer for peer in peers if peer.missing() is None and any(map(peer.takes, workloads))]
+    with tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-bench-") as home, ExitStack() as stack:
+        for peer in peers:
+            stack.callback(peer.stop)
+            peer.start(Path(home) / peer.name)
+        yield peers
+
+
+def _measure_scene(
+    result: _Result, peers: Sequence[Peer], workloads: Sequence[Workload], options: argparse.Namespace
+) -> Iterator[None]:
+    """Load the data of a scene and measure its workloads. Yield after each turn of all peers."""
+    filled = False
+    started = {peer.name: peer.pids() for peer in peers}
+    for workload, run in _turns(workloads, options):
+        if not filled and (workload.scene or workload.command in READS):
+            filled = True
+            peers = [peer for peer in peers if _load(result, peer, workload)]
+        if peers:
+            _measure_one(result, peers, workload, run, Volume(options.requests))
+            yield
+    for peer in peers:
+        if peer.pids() != started[peer.name]:
+            result.fail(f"{workloads[-1].title} on {peer.name}", "a server process has ended")
+
+
+def _load(result: _Result, peer: Peer, workload: Workload) -> bool:
+    """Give a peer the data that a workload needs. If that fails, stop the peer and return False."""
+    try:
+        if workload.scene:
+            applications.load(peer.endpoint(), workload)
+        else:
+            fill(peer)
+    except (LoadFailed, redis.RedisError) as error:
+        result.fail(f"loading the data of {workload.title} on {peer.name}", error)
+        peer.stop()
+        return False
+    wait_until_quiet(peer.pids())
+    return True
 
 
 def _turns(workloads: Sequence[Workload], options: argparse.Namespace) -> list[tuple[Workload, int]]:
@@ -153,9 +257,13 @@ def _measurements(document: dict[str, Any]) -> list[Measurement]:
     return [Measurement(**{**one, "figures": Figures(**one["figures"])}) for one in document["measurements"]]
 
 
-def _compare(now: Medians, path: Path) -> int:
-    changes = compare(now, read(json.loads(path.read_text(encoding="utf-8"))))
+def _compare(now: Medians, versions: dict[str, str], path: Path) -> int:
+    document = json.loads(path.read_text(encoding="utf-8"))
+    changes = compare(now, read(document))
     print(f"\nCompared with {path}:\n\n{render_changes(changes)}")
+    then = document.get("versions", {}).get(MEASURE)
+    if then and versions.get(MEASURE, then) != then:
+        print(f"\nThat run had Redis {then}, and this one {versions[MEASURE]}. --redis chooses the program.")
     return sum(change.regression for change in changes)
 
 
@@ -184,10 +292,10 @@ def _measure_one(
         others = [other for other in peers if other is not peer]
         try:
             with stopped(pid for other in others for pid in other.pids()):
-                measurement = measure(peer, others, workload, run, volume)
-        except LoadFailed as error:
-            result.failures += 1
-            print(f"{workload.title} on {peer.name} failed: {error}", file=sys.stderr)
+                measurement = applications.measure_checked(peer, others, workload, run, volume)
+                wait_until_quiet(peer.pids())
+        except (LoadFailed, redis.RedisError) as error:
+            result.fail(f"{workload.title} on {peer.name}", error)
             continue
         _print_progress(measurement)
         result.measurements.append(measurement)
@@ -196,7 +304,7 @@ def _measure_one(
 def _print_progress(one: Measurement) -> None:
     figures = one.figures
     print(
-        f"{one.workload:32} run {one.run + 1} {one.peer:9} {figures.rps:10,.0f}/s "
+        f"{one.workload:48} run {one.run + 1} {one.peer:9} {figures.rps:10,.0f}/s "
         f"p50 {figures.p50_ms:7.2f} ms  p99 {figures.p99_ms:7.2f} ms  CPU {one.cpu_us:6.1f} us  "
         f"generator {one.generator_share:.2f} cores",
         file=sys.stderr,
@@ -218,8 +326,9 @@ def _print_result(
     print(machine)
     print(", ".join(f"{name} {version}" for name, version in versions.items()))
     print(
-        f"{VALUE_BYTES}-byte values, {KEYS:,} random keys, {runs} interleaved run(s), medians. CPU: all the "
-        f"peer's processes, per request. Idle peers took at most {idle:.2f} cores."
+        f"{VALUE_BYTES}-byte values and {KEYS:,} random keys, unless a row differs. {runs} interleaved "
+        f"run(s), medians.\nCPU: all the peer's processes, per request; in the row {IDLE}, of one core. "
+        f"Stopped peers took at most {idle:.2f} cores."
     )
 
 

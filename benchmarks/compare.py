@@ -8,10 +8,9 @@ requests a second.
 from dataclasses import dataclass
 from typing import Any, Final
 
-from benchmarks.table import OURS, Cell, Medians, markdown
+from benchmarks.table import MEASURE, OURS, Cell, Medians, markdown
+from benchmarks.workload import IDLE
 
-MEASURE: Final = "redis"
-"""The peer whose figure stands for the machine."""
 SLOWER: Final = 0.85
 """A figure that falls below this part of the kept one is a regression. Two runs of one build differ by up to
 a tenth in their ratios."""
@@ -50,7 +49,7 @@ def compare(now: Medians, then: Medians) -> list[Change]:
     """Return what both runs have of respraft, in the order of the new one."""
     changes = []
     for workload, peer in now:
-        if peer != OURS or (workload, peer) not in then:
+        if peer != OURS or workload == IDLE or (workload, peer) not in then:
             continue
         measure = (workload, MEASURE)
         relative = measure in now and measure in then

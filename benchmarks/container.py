@@ -20,7 +20,7 @@ from typing import Final
 import hiredis
 import redis
 
-from benchmarks.machine import end_servers_on_sigterm
+from benchmarks.machine import end_servers_on_sigterm, family
 from benchmarks.table import markdown
 from respraft.config import KIB, MIB
 from respraft.config.memory import default_bytes
@@ -30,13 +30,6 @@ from tests.integration.eventually import eventually
 SAMPLE_S: Final = 0.2
 WRITERS: Final = 8
 CLIENTS: Final = 5000
-
-
-def _family(pid: int) -> list[int]:
-    children = [
-        each for path in Path(f"/proc/{pid}/task").glob("*/children") for each in path.read_text().split()
-    ]
-    return [pid, *(member for child in children for member in _family(int(child)))]
 
 
 def _field_bytes(path: str, name: str) -> int:
@@ -59,7 +52,7 @@ class Meter(threading.Thread):
         while not self.done.wait(SAMPLE_S):
             for pid in self._pids():
                 with contextlib.suppress(OSError):
-                    others = _family(pid)[1:]
+                    others = family(pid)[1:]
                     size = sum(_field_bytes(f"/proc/{each}/smaps_rollup", "Pss_Anon:") for each in others)
                     self._besides[pid] = max(self._besides.get(pid, 0), size)
 

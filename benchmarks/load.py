@@ -1,28 +1,32 @@
 """Running one workload on one peer: which generator sends it, and what it cost the servers.
 
-redis-benchmark drives what speaks Redis, except where whole pipelines are timed; `pipeline.py` and `etcd.py`
-do the rest. Each runs as a process of its own. A generator that saw an error gives `LoadFailed`, no figure.
+redis-benchmark drives what speaks Redis, except where whole pipelines are timed; `pipeline.py`, `etcd.py` and
+`bullmq.js` do the rest. Each runs as a process of its own. A generator that saw an error gives `LoadFailed`,
+no figure.
 """
 
-import csv
 import json
+import os
 import random
 import resource
 import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import redis
 
-from benchmarks.machine import cpu_seconds
+from benchmarks.machine import family_cpu_seconds
 from benchmarks.peers import OwnCallers, Peer
 from benchmarks.workload import (
+    BULLMQ,
     COMMANDS,
+    IDLE,
     KEYS,
     VALUE_BYTES,
     WHOLE_ELEMENTS,
@@ -31,11 +35,14 @@ from benchmarks.workload import (
     Workload,
 )
 from respraft.cli.bench import Figures, LoadFailed
+from tests.compat.applications import node_packages
 from tests.integration.cluster import REPOSITORY
 from tests.integration.ports import LOOPBACK
 
 _FILL_KEYS: Final = 500
 """Keys per MSET of a fill."""
+_FILL_BYTES: Final = 1 << 20
+"""Bytes of values per MSET, at most."""
 _POOL_BYTES: Final = 1 << 20
 _FILL_TIMEOUT_S: Final = 60.0
 
@@ -51,7 +58,9 @@ class Volume:
 
     def of(self, workload: Workload, protocol: str) -> int:
         """Return the requests of one run: more where they are cheaper."""
-        requests = self.requests
+        requests = self.requests // workload.cost
+        if workload.command == IDLE:
+            return max(requests, 1)
         if protocol == "own":
             requests //= 16  # Whatever calls itself takes 2 ms a call and more.
         elif protocol == "etcd":
@@ -72,13 +81,17 @@ def measure(peer: Peer, others: Sequence[Peer], workload: Workload, run: int, vo
     idle_pids = [pid for other in others for pid in other.pids()]
     endpoints = [] if isinstance(peer, OwnCallers) else peer.endpoints(workload)
     start = time.perf_counter()
-    before, idle_before, own_before = cpu_seconds(pids), cpu_seconds(idle_pids), _children_seconds()
+    idle_before, own_before = family_cpu_seconds(idle_pids), _children_seconds()
+    before = family_cpu_seconds(pids)
     if isinstance(peer, OwnCallers):
         figures = peer.drive(workload, requests)
     else:
         figures = _send(peer.protocol, endpoints, workload, requests)
-    after, idle_after, own_after = cpu_seconds(pids), cpu_seconds(idle_pids), _children_seconds()
+    after = family_cpu_seconds(pids)
+    idle_after, own_after = family_cpu_seconds(idle_pids), _children_seconds()
     elapsed = time.perf_counter() - start
+    if peer.pids() != pids:
+        raise LoadFailed("a server process has ended")
     return Measurement(
         workload=workload.title,
         peer=peer.name,
@@ -97,7 +110,7 @@ def fill(peer: Peer) -> None:
         return  # Nothing is read of it.
     endpoint = peer.endpoint()
     if peer.protocol == "etcd":
-        _run_generator("etcd", endpoint, "--fill", f"--keys={KEYS}", f"--value-bytes={VALUE_BYTES}")
+        run_generator("etcd", endpoint, "--fill", f"--keys={KEYS}", f"--value-bytes={VALUE_BYTES}")
         return
     write_keys(endpoint.port, KEYS, VALUE_BYTES)
     _write_collections(endpoint.port)
@@ -114,17 +127,19 @@ def _write_collections(port: int) -> None:
         client.zadd("zset:whole", {member: number for number, member in enumerate(members)})
 
 
-def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0) -> None:
+def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0, start: int = 0) -> None:
     """Write every key once, over one connection, with values that differ and do not compress to nothing.
 
     With `fields`, each key is a hash with so many fields, whose names and values have `value_bytes` together.
+    Keys with a number below `start` are left out.
     """
     pool = random.Random(7).randbytes(_POOL_BYTES + value_bytes)
+    at_once = max(1, min(_FILL_KEYS, _FILL_BYTES // max(1, value_bytes)))
     with redis.Redis(LOOPBACK, port, socket_timeout=_FILL_TIMEOUT_S) as client:
-        for first in range(0, keys, _FILL_KEYS):
+        for first in range(start, keys, at_once):
             batch = {
                 b"key:%012d" % key: _slice(pool, key, value_bytes)
-                for key in range(first, min(first + _FILL_KEYS, keys))
+                for key in range(first, min(first + at_once, keys))
             }
             if not fields:
                 client.mset(batch)
@@ -153,15 +168,21 @@ def parse_redis_benchmark(output: str) -> Figures:
     Raises:
         LoadFailed: It is not a header and one row: the server answered with errors, say.
     """
-    rows = list(csv.DictReader(output.splitlines()))
     try:
-        [row] = rows
+        # The first field is the command, and its quotes and commas are not escaped.
+        names, line = output.replace('"', "").splitlines()
+        row = dict(zip(names.split(","), line.rsplit(",", names.count(",")), strict=True))
         return Figures(float(row["rps"]), float(row["p50_latency_ms"]), float(row["p99_latency_ms"]))
-    except (ValueError, KeyError, TypeError) as error:
+    except (ValueError, KeyError) as error:
         raise LoadFailed(f"redis-benchmark printed:\n{output}") from error
 
 
 def _send(protocol: str, endpoints: Sequence[Endpoint], workload: Workload, requests: int) -> Figures:
+    if workload.command == IDLE:
+        time.sleep(requests)
+        return Figures(rps=0.0, p50_ms=0.0, p99_ms=0.0)
+    if workload.command == BULLMQ:
+        return _bullmq(endpoints[0], workload, requests)
     if protocol == "redis" and not workload.whole:
         return _redis_benchmarks(endpoints, workload, requests)
     [endpoint] = endpoints
@@ -171,7 +192,13 @@ def _send(protocol: str, endpoints: Sequence[Endpoint], workload: Workload, requ
         *("--pipeline", str(workload.pipeline), "--requests", str(requests)),
         *("--value-bytes", str(workload.value_bytes), "--keys", str(workload.keys)),
     )
-    return Figures(**json.loads(_run_generator(module, endpoint, *options)))
+    return Figures(**json.loads(run_generator(module, endpoint, *options)))
+
+
+def _bullmq(endpoint: Endpoint, workload: Workload, jobs: int) -> Figures:
+    program = Path(__file__).with_name("bullmq.js")
+    command = ("node", *map(str, (program, endpoint.host, endpoint.port, workload.clients, jobs)))
+    return Figures(**json.loads(_output(command, {**os.environ, "NODE_PATH": node_packages.install()})))
 
 
 def _redis_benchmarks(endpoints: Sequence[Endpoint], workload: Workload, requests: int) -> Figures:
@@ -193,6 +220,8 @@ def _redis_benchmarks(endpoints: Sequence[Endpoint], workload: Workload, request
 
 def _test(workload: Workload) -> list[str]:
     """Return what redis-benchmark is to send."""
+    if workload.words:
+        return list(workload.words)
     if workload.command in COMMANDS:
         return COMMANDS[workload.command].format(value="x" * workload.value_bytes).split()
     return ["-t", workload.command.lower(), "-d", str(workload.value_bytes)]
@@ -207,13 +236,16 @@ def together(parts: Sequence[Figures]) -> Figures:
     )
 
 
-def _run_generator(module: str, endpoint: Endpoint, *options: str) -> str:
+def run_generator(module: str, endpoint: Endpoint, *options: str) -> str:
+    """Run one of our own generators, and return what it printed. Raises LoadFailed."""
     address = ("--host", endpoint.host, "--port", str(endpoint.port))
     return _output((sys.executable, "-m", f"benchmarks.{module}", *address, *options))
 
 
-def _output(command: Sequence[str]) -> str:
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+def _output(command: Sequence[str], environment: Mapping[str, str] | None = None) -> str:
+    done = subprocess.run(
+        command, cwd=REPOSITORY, env=environment, capture_output=True, text=True, check=False
+    )
     if done.returncode != 0:
         said = (done.stderr + done.stdout)[-_LAST_WORDS:]
         raise LoadFailed(f"{' '.join(command)}: exit code {done.returncode}\n{said}")

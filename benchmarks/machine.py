@@ -1,5 +1,6 @@
 """The machine under the benchmark: its size, its disk's sync latency, and processes' CPU time."""
 
+import ctypes
 import os
 import platform
 import signal
@@ -7,7 +8,7 @@ import statistics
 import sys
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
@@ -17,6 +18,12 @@ from respraft import version
 SETTLE_S: Final = 1.5
 """After a pause a cluster may elect a leader anew; that is not what is measured."""
 
+QUIET_CORES: Final = 0.25
+"""Servers that take less have no work left in the background."""
+QUIET_WINDOW_S: Final = 0.3
+QUIET_TIMEOUT_S: Final = 120.0
+
+_LIBC: Final = ctypes.CDLL(None)
 _SYNCS: Final = 200
 _SYNC_BYTES: Final = 4096
 
@@ -80,12 +87,51 @@ def stopped(pids: Iterable[int]) -> Iterator[None]:
 
 def cpu_seconds(pids: Iterable[int]) -> float:
     """Return the CPU time, user and system, that these processes have taken so far, all threads together."""
-    ticks = 0
-    for pid in pids:
-        # The command in parentheses may hold spaces; fields 14 and 15 of the file count from 1.
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        ticks += int(fields[11]) + int(fields[12])
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(time.clock_gettime(_cpu_clock(pid)) for pid in pids)
+
+
+def family(pid: int) -> list[int]:
+    """Return a process and all its descendants."""
+    children: list[str] = []
+    with suppress(OSError):  # It has ended.
+        for thread in list(Path(f"/proc/{pid}/task").iterdir()):
+            with suppress(OSError):
+                children += (thread / "children").read_text().split()
+    return [pid, *(member for child in children for member in family(int(child)))]
+
+
+def family_cpu_seconds(pids: Iterable[int]) -> float:
+    """Return the CPU time of these processes and their descendants, including those that have ended.
+
+    A node has a watchdog and workers, and Redis forks to rewrite its append-only file.
+    """
+    seconds = 0.0
+    for pid in [member for each in pids for member in family(each)]:
+        with suppress(OSError):  # It has ended.
+            # The command in parentheses may hold spaces. cutime and cstime are fields 16 and 17 of the file.
+            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+            seconds += cpu_seconds([pid]) + (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
+    return seconds
+
+
+def wait_until_quiet(pids: Iterable[int]) -> None:
+    """Let servers finish their compactions and rewrites, which would slow down the next measurement."""
+    pids = list(pids)
+    end_s = time.monotonic() + QUIET_TIMEOUT_S
+    while time.monotonic() < end_s:
+        before = family_cpu_seconds(pids)
+        time.sleep(QUIET_WINDOW_S)
+        if family_cpu_seconds(pids) - before < QUIET_CORES * QUIET_WINDOW_S:
+            return
+    print(f"the servers are still busy after {QUIET_TIMEOUT_S:.0f} s without load", file=sys.stderr)
+
+
+def _cpu_clock(pid: int) -> int:
+    """Return the CPU clock of a process. The ticks in /proc are too coarse for an idle one."""
+    clock = ctypes.c_int()
+    if error := _LIBC.clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return clock.value
 
 
 def _fdatasync_us(directory: Path) -> float:

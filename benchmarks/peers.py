@@ -5,30 +5,30 @@ sync their logs on a majority of three nodes. Only processes started here are en
 """
 
 import json
+import os
+import re
 import shutil
 import signal
 import subprocess
+import sys
 import urllib.request
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final, Protocol
 
 import redis
 
 import respraft
+from benchmarks.table import EARLIER
 from benchmarks.workload import Endpoint, Workload
 from respraft import version as build
 from respraft.cli.bench import Figures
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import Cluster, Settings
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 
 READY_TIMEOUT_S: Final = 30.0
 STOP_TIMEOUT_S: Final = 20.0
-
-
-EARLIER: Final = "earlier"
-"""Name of another version of respraft in the same run."""
 
 
 class Peer(Protocol):
@@ -47,7 +47,7 @@ class Peer(Protocol):
 
     def takes(self, workload: Workload) -> bool:
         """Whether the workload means something on this peer."""
-        known = self.protocol == "redis" or workload.command in ("SET", "GET")
+        known = self.protocol == "redis" or (workload.command in ("SET", "GET") and not workload.scene)
         return known and not workload.follower and not workload.spread
 
     def start(self, directory: Path) -> None:
@@ -80,18 +80,22 @@ class OwnCallers(Peer):
 
 
 class RespraftCluster(Peer):
-    """respraft with its default configuration."""
+    """respraft with its default configuration, except for `settings`."""
 
     name = "respraft"
     protocol = "redis"
 
-    def __init__(self, nodes: int = 3, installed: Path | None = None) -> None:
+    def __init__(
+        self, nodes: int = 3, installed: Path | None = None, settings: Settings | None = None
+    ) -> None:
         """Prepare a cluster.
 
         Args:
             nodes: How many.
             installed: Directory of another version of respraft, as `pip install --target` makes it.
+            settings: Keys that differ from the defaults, on every node.
         """
+        self._settings = settings
         self._nodes = nodes
         self._installed = installed
         if installed is not None:
@@ -99,15 +103,20 @@ class RespraftCluster(Peer):
         self._cluster: Cluster | None = None
 
     def missing(self) -> str | None:
-        return _not_installed("redis-benchmark")
+        return not_installed("redis-benchmark")
 
     def version(self) -> str:
-        return str(self._installed) if self._installed else f"{respraft.__version__} ({build.kind()})"
+        if self._installed is None:
+            return f"{respraft.__version__} ({build.kind()})"
+        said = _first_line(sys.executable, "-m", "respraft", "--version", environment=self._environment())
+        kind = "with" if any(self._installed.glob("respraft/**/*.so")) else "WITHOUT"
+        return f"{said.split()[1].rstrip(',')} ({self._installed}, {kind} compiled modules)"
 
     def start(self, directory: Path) -> None:
-        path = {"PYTHONPATH": str(self._installed), "PYTHONSAFEPATH": "1"} if self._installed else {}
-        environments = dict.fromkeys(range(1, self._nodes + 1), path)
-        self._cluster = Cluster(directory, nodes=self._nodes, environments=environments)
+        environments = dict.fromkeys(range(1, self._nodes + 1), self._environment())
+        self._cluster = Cluster(
+            directory, nodes=self._nodes, settings=self._settings, environments=environments
+        )
         self._cluster.start()
 
     def takes(self, workload: Workload) -> bool:
@@ -138,6 +147,9 @@ class RespraftCluster(Peer):
         assert self._cluster is not None, "start comes first"
         return self._cluster
 
+    def _environment(self) -> dict[str, str]:
+        return {"PYTHONPATH": str(self._installed), "PYTHONSAFEPATH": "1"} if self._installed else {}
+
 
 class RedisServer(Peer):
     """One redis-server that syncs every write before its reply: the measure of what respraft costs."""
@@ -145,21 +157,23 @@ class RedisServer(Peer):
     name = "redis"
     protocol = "redis"
 
-    def __init__(self) -> None:
+    def __init__(self, program: str | None = None) -> None:
+        """Prepare a server of this program, or of the newest Redis on PATH."""
+        self._program = program or newest_redis()
         self._processes = _Processes()
         self._port = 0
 
     def missing(self) -> str | None:
-        return _not_installed("redis-server", "redis-benchmark")
+        return not_installed(self._program, "redis-benchmark")
 
     def version(self) -> str:
-        return _first_line("redis-server", "--version").split("v=")[1].split()[0]
+        return _redis_version(self._program)
 
     def start(self, directory: Path) -> None:
         directory.mkdir(parents=True)
         [self._port] = free_ports(1)
         arguments = f"--port {self._port} --bind {LOOPBACK} --appendonly yes --appendfsync always".split()
-        self._processes.start(directory, "redis-server", *arguments, "--save", "", "--dir", str(directory))
+        self._processes.start(directory, self._program, *arguments, "--save", "", "--dir", str(directory))
         eventually(self._answers, READY_TIMEOUT_S, what="redis-server ready")
 
     def endpoint(self, *, follower: bool = False) -> Endpoint:
@@ -192,7 +206,7 @@ class EtcdCluster(Peer):
         self._client_ports: list[int] = []
 
     def missing(self) -> str | None:
-        return _not_installed("etcd")
+        return not_installed("etcd")
 
     def version(self) -> str:
         return _first_line("etcd", "--version").rpartition(" ")[2]
@@ -241,6 +255,21 @@ class EtcdCluster(Peer):
         return None
 
 
+def newest_redis() -> str:
+    """Return the newest of the programs on PATH that are named `redis-server`, or like `redis-server-8.8`."""
+    names = {path.name for directory in os.get_exec_path() for path in Path(directory).glob("redis-server*")}
+    programs = sorted(
+        name for name in names if re.fullmatch(r"redis-server(-[\d.]+)?", name) and shutil.which(name)
+    )
+    return max(
+        programs, key=lambda name: [*map(int, _redis_version(name).split("."))], default="redis-server"
+    )
+
+
+def _redis_version(program: str) -> str:
+    return _first_line(program, "--version").split("v=")[1].split()[0]
+
+
 def _etcd_status(port: int) -> dict[str, Any]:
     request = urllib.request.Request(f"http://{LOOPBACK}:{port}/v3/maintenance/status", data=b"{}")
     with urllib.request.urlopen(request, timeout=5) as response:
@@ -249,13 +278,17 @@ def _etcd_status(port: int) -> dict[str, Any]:
     return status
 
 
-def _not_installed(*programs: str) -> str | None:
+def not_installed(*programs: str) -> str | None:
+    """Return a sentence about those that are not on PATH, or None."""
     missing = [program for program in programs if shutil.which(program) is None]
     return f"{' and '.join(missing)} not installed" if missing else None
 
 
-def _first_line(*command: str) -> str:
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[0]
+def _first_line(*command: str, environment: Mapping[str, str] | None = None) -> str:
+    done = subprocess.run(
+        command, env={**os.environ, **(environment or {})}, capture_output=True, text=True, check=True
+    )
+    return done.stdout.splitlines()[0]
 
 
 class _Processes:

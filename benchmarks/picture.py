@@ -11,11 +11,18 @@ from html import escape
 from typing import Final
 
 from benchmarks.table import Medians
+from benchmarks.workload import IDLE
 
-COLOURS: Final = {"respraft": "#c0392b", "redis": "#7f8c8d", "etcd": "#2980b9", "pysyncobj": "#d4a017"}
+COLOURS: Final = {
+    "respraft": "#c0392b",
+    "redis": "#7f8c8d",
+    "etcd": "#2980b9",
+    "pysyncobj": "#d4a017",
+    "earlier": "#e6a39c",
+}
 BAR: Final = 9
 GAP: Final = 12
-LABELS: Final = 210
+LABELS: Final = 290
 WIDTH: Final = 330
 """Of each of the two diagrams, in pixels."""
 MARGIN: Final = 60
@@ -46,7 +53,8 @@ class Scale:
 
 
 def draw(cells: Medians) -> str:
-    """Return the picture of a run that has measured something."""
+    """Return the picture of a run that has measured something. The idle row has no bars, and is left out."""
+    cells = {key: cell for key, cell in cells.items() if key[0] != IDLE}
     workloads = list(dict.fromkeys(workload for workload, _peer in cells))
     peers = list(dict.fromkeys(peer for _workload, peer in cells))
     throughput = Scale.over([cell.rps for cell in cells.values()], LABELS)

@@ -5,9 +5,13 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from benchmarks.workload import Measurement
+from benchmarks.workload import IDLE, Measurement
 
 OURS: Final = "respraft"
+MEASURE: Final = "redis"
+"""The peer whose figure stands for the machine."""
+EARLIER: Final = "earlier"
+"""Name of another version of respraft in the same run."""
 
 _NOTHING: Final = "-"
 
@@ -57,24 +61,34 @@ def render(cells: Medians, columns: Sequence[str] = tuple(COLUMNS)) -> str:
     workloads = list(dict.fromkeys(workload for workload, _peer in cells))
     peers = list(dict.fromkeys(peer for _workload, peer in cells))
     rivals = [peer for peer in peers if peer != OURS] if OURS in peers else []
+    ratios = [(f"rps / {rival}", OURS, rival) for rival in rivals]
+    if EARLIER in peers and MEASURE in peers:
+        ratios.append((f"{EARLIER} / {MEASURE}", EARLIER, MEASURE))
     header = ["test"]
     for peer in peers:
         header += [f"{peer} {columns[0]}", *columns[1:]]
-    header += [f"rps / {rival}" for rival in rivals]
+    header += [title for title, _peer, _rival in ratios]
     rows = []
     for workload in workloads:
         row = [workload]
         for peer in peers:
             cell = cells.get((workload, peer))
-            row += [COLUMNS[column](cell) if cell else _NOTHING for column in columns]
-        ours = cells.get((workload, OURS))
-        row += [_ratio(ours, cells.get((workload, rival))) for rival in rivals]
+            row += [_figure(workload, cell, column) for column in columns]
+        row += [_ratio(cells.get((workload, one)), cells.get((workload, rival))) for _, one, rival in ratios]
         rows.append(row)
     return markdown([header, *rows])
 
 
+def _figure(workload: str, cell: Cell | None, column: str) -> str:
+    if cell is None:
+        return _NOTHING
+    if workload == IDLE:  # Microseconds in a second, as a share of one core.
+        return f"{cell.cpu_us / 1e4:.1f} %" if column == "CPU us" else _NOTHING
+    return COLUMNS[column](cell)
+
+
 def _ratio(ours: Cell | None, rival: Cell | None) -> str:
-    return f"{ours.rps / rival.rps:.2f}" if ours and rival else _NOTHING
+    return f"{ours.rps / rival.rps:.2f}" if ours and rival and rival.rps else _NOTHING
 
 
 def markdown(rows: Sequence[Sequence[str]]) -> str:

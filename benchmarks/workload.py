@@ -9,6 +9,11 @@ VALUE_BYTES: Final = 100
 KEYS: Final = 100_000
 """Keys are drawn from this many at random; reads run after all of them were written."""
 
+IDLE: Final = "idle"
+"""In place of a command: nobody sends anything. A request is one second, and only its CPU time counts."""
+BULLMQ: Final = "BullMQ job"
+"""In place of a command: a request is one job, from `Queue.add` until a worker has completed it."""
+
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
@@ -37,14 +42,24 @@ class Workload:
     """Clients connect to a node that does not lead. For peers that serve them there as well."""
     spread: bool = False
     """A third of the clients connects to each node, by a load generator of their own."""
+    words: tuple[str, ...] = ()
+    """What redis-benchmark sends. Then `command` is only a name."""
+    detail: str = ""
+    """The end of the title."""
+    cost: int = 1
+    """A run has so many times fewer requests, because each takes longer."""
+    scene: str = ""
+    """The name of its data and settings in `applications.py`. Each scene gets new servers."""
 
     @property
     def title(self) -> str:
+        if self.command == IDLE:
+            return IDLE
         clients = "1 client" if self.clients == 1 else f"{self.clients} clients"
         how = " whole pipelines" if self.whole else " via a follower" if self.follower else ""
         how = " over all nodes" if self.spread else how
         size = "" if self.value_bytes == VALUE_BYTES else f", {self.value_bytes} B"
-        return f"{self.command} {clients} P={self.pipeline}{size}{how}"
+        return f"{self.command} {clients} P={self.pipeline}{size}{how} {self.detail}".rstrip()
 
 
 COMMANDS: Final = {

@@ -21,6 +21,11 @@ def test_redis_benchmark_gives_throughput_and_two_percentiles() -> None:
     assert parse_redis_benchmark(HEADER + row) == Figures(28902.12, 1.383, 6.231)
 
 
+def test_quotes_and_commas_in_a_command_do_not_move_the_figures() -> None:
+    row = '"EVALSHA 0 {"a": 1, "b": 2}","28902.12","1.390","0.344","1.383","3.815","6.231","9.799"\n'
+    assert parse_redis_benchmark(HEADER + row) == Figures(28902.12, 1.383, 6.231)
+
+
 @pytest.mark.parametrize(
     "output",
     [

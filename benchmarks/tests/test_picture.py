@@ -4,6 +4,7 @@ import xml.etree.ElementTree as ElementTree
 
 from benchmarks.picture import WIDTH, Scale, draw
 from benchmarks.table import Cell
+from benchmarks.workload import IDLE
 
 CELLS = {
     ("SET <1>", "respraft"): Cell(12_000.0, 1.0, 9.0, 60.0),
@@ -24,3 +25,7 @@ def test_a_scale_holds_its_values_and_is_logarithmic() -> None:
     scale = Scale.over([20.0, 900.0], 100.0)
     assert scale.decades() == [10.0, 100.0, 1000.0]
     assert (scale.x(10.0), scale.x(100.0), scale.x(1000.0)) == (100.0, 100.0 + WIDTH / 2, 100.0 + WIDTH)
+
+
+def test_the_idle_row_is_left_out() -> None:
+    assert draw({**CELLS, (IDLE, "respraft"): Cell(0.0, 0.0, 0.0, 20_000.0)}) == draw(CELLS)

@@ -1,7 +1,8 @@
 """The table: medians, gaps and ratios."""
 
+from benchmarks.compare import compare
 from benchmarks.table import Cell, medians, render
-from benchmarks.workload import Measurement
+from benchmarks.workload import IDLE, Measurement
 from respraft.cli.bench import Figures
 
 
@@ -40,3 +41,21 @@ def test_peers_stand_side_by_side_with_the_ratio_of_ours_to_each() -> None:
 def test_without_ours_there_are_no_ratios() -> None:
     header = render(medians([measurement("SET", "redis", 0, 1.0)])).splitlines()[0]
     assert header.count("|") == 6
+
+
+def test_an_earlier_version_has_its_share_of_redis_too() -> None:
+    rates = {"respraft": 500.0, "redis": 1000.0, "earlier": 250.0}
+    header, _rule, row = render(
+        medians(measurement("SET", peer, 0, rates[peer]) for peer in rates)
+    ).splitlines()
+    assert header.endswith("| rps / redis | rps / earlier | earlier / redis |")
+    assert row.replace("|", "").split()[-3:] == ["0.50", "2.00", "0.25"]
+
+
+def test_the_idle_row_has_only_the_share_of_a_core() -> None:
+    cells = medians(
+        [measurement(IDLE, "respraft", 0, 0.0, 21_000.0), measurement(IDLE, "redis", 0, 0.0, 2000.0)]
+    )
+    row = [cell.strip() for cell in render(cells).splitlines()[2].strip("|").split("|")]
+    assert row == [IDLE, "-", "-", "-", "2.1 %", "-", "-", "-", "0.2 %", "-"]
+    assert compare(cells, cells) == []
