@@ -3,7 +3,8 @@
 Redis uses Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010). It
 scales the number and the midpoints to its two neighbours by a power of ten, in 64 bits, and takes the
 shortest decimal that is surely between the midpoints. For about one double in a thousand, that is not the
-text of Python's `repr`: 1e23 is 99999999999999990000000.
+text of Python's `repr`: 1e23 is 99999999999999990000000. `repr` is several times as fast, so its digits are
+taken where the rounding errors of Grisu2 are too small to give others.
 """
 
 import math
@@ -13,11 +14,17 @@ from typing import Final
 _INTEGER_MAX: Final = float(1 << 62)
 """A whole number up to this one has all its digits."""
 _SIGNIFICAND: Final = float(1 << 64)
+_MANTISSA: Final = float(1 << 53)
 _HALF: Final = 1 << 63
 _NORMAL_EXPONENT_MIN: Final = -1021  # As `math.frexp` counts.
 _PLACES: Final = 19
 """Decimal places that tell any two scaled numbers apart."""
 _TENS: Final = tuple([10**count for count in range(32)])
+_FIVES: Final[tuple[int, ...]] = tuple([5**count for count in range(32)])
+_PLAIN_MIN: Final = 0.001
+"""From here on, neither Redis nor `repr` writes a small fraction with an exponent."""
+_EXACT_PLACES: Final = 3
+_MARGIN: Final = 128
 
 _scales: Final[dict[int, tuple[int, int, int]]] = {}
 
@@ -31,8 +38,37 @@ def format_double(number: float) -> bytes:
             return b"%d" % whole
     elif not 0 < size < math.inf:
         return b"%g" % number  # 0, -0, inf, -inf or nan.
-    text = _positive(size)
+    text = _fraction(size) if _PLAIN_MIN <= size <= _INTEGER_MAX else _positive(size)
     return (text if number > 0 else "-" + text).encode()
+
+
+def _fraction(number: float) -> str:
+    """Do what `_positive` does, for a number that is not whole."""
+    text = repr(number)
+    point = text.find(".")
+    places = len(text) - point - 1
+    if not _is_beyond_doubt(number, places):
+        return _positive(number)
+    if places < 7 or point < 5:
+        return text
+    return f"{text[0]}.{text[1:point]}{text[point + 1 :]}e+{point - 1}"
+
+
+def _is_beyond_doubt(number: float, places: int) -> bool:
+    """Tell whether Grisu2 surely finds the decimal of `repr`, which has so many places.
+
+    Both take the nearest of the shortest decimals between the midpoints. Grisu2 misplaces the number and the
+    midpoints by at most 1/512 of the spacing of doubles. That matters only if the decimal is almost at a
+    midpoint, or almost as far from the number as the next decimal is. It must be 1/256 away from both.
+    """
+    if places <= _EXACT_PLACES and number < 1e12:
+        return True  # It is a multiple of 1/125 of the spacing, so 1/250 away from a midpoint at least.
+    fraction, exponent = math.frexp(number)
+    # The spacings of doubles and of such decimals, in a unit in which both are whole.
+    doubles, decimals = _FIVES[places], 1 << (53 - exponent - places)
+    rest = int(fraction * _MANTISSA) * doubles & (decimals - 1)
+    distance = min(rest, decimals - rest)
+    return 2 * distance + doubles // _MARGIN < min(doubles, decimals)
 
 
 def _positive(number: float) -> str:

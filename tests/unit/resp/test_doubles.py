@@ -21,6 +21,7 @@ def doubles(count):
     for _ in range(count):
         numbers.append(struct.unpack("<d", rng.randbytes(8))[0])
         numbers.append(float(f"{rng.randrange(10 ** rng.randint(1, 17))}e{rng.randint(-25, 25)}"))
+        numbers.append(round(rng.random() * 10 ** rng.randint(-3, 15), rng.randint(1, 19)))
         numbers.append(math.ldexp(-rng.getrandbits(rng.randint(1, 53)), rng.randint(-70, 70)))
     return [number for number in numbers if number and not math.isnan(number)]
 
@@ -45,6 +46,9 @@ def test_doubles_have_the_digits_of_redis():
         (0.1, b"0.1"),
         (1e17, b"100000000000000000"),
         (1e23, b"99999999999999990000000"),
+        (8.26593, b"8.265930000000001"),
+        (79885450089325.12, b"79885450089325.13"),
+        (1700000000.1234567, b"1.7000000001234567e+9"),
         (-1.5e-7, b"-1.5e-7"),
         (0.0, b"0"),
         (-0.0, b"-0"),
