@@ -28,6 +28,8 @@ LASTS_MS: Final = 60_000
 
 def full_node(shortages: SystemTable, log_time_ms: int) -> bytes | None:
     """Return a node whose disk is nearly full, or None."""
+    if not len(shortages):  # Each log entry asks, and an iteration would seek in RocksDB.
+        return None
     for node in shortages.names():
         until_ms = shortages.get(node)
         if until_ms is not None and int(until_ms) > log_time_ms:

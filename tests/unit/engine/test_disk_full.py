@@ -2,9 +2,12 @@
 
 import pytest
 
+from respraft.commands.registry import lookup
 from respraft.engine.disk_full import LASTS_MS
+from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
+from respraft.storage.state_memory import MemoryStateStore
 from tests.unit.commands.keyspace import Keyspace
 
 
@@ -47,6 +50,26 @@ def test_disk_full_ends_when_the_node_says_so(keyspace: Keyspace) -> None:
     assert isinstance(keyspace("SET new x"), ReplyError)
     keyspace.apply([b"SHORTAGE", b"END", b"3"])
     assert keyspace("SET new x") == OK
+
+
+def test_disk_full_outlasts_a_restart(keyspace: Keyspace) -> None:
+    keyspace.restart()
+    assert "the disk of node 2 is nearly full" in keyspace.refusal("SET new x")
+
+
+def test_an_entry_does_not_search_the_store_for_reports_if_there_are_none() -> None:
+    searched = []
+
+    class Store(MemoryStateStore):
+        def keys(self, low, *args, **options):
+            searched.append(low)
+            return super().keys(low, *args, **options)
+
+    machine = KeyspaceMachine(Store(), lookup=lookup)
+    assert searched
+    searched.clear()
+    assert machine.apply(1, 1, [[b"SET", b"new", b"x"]], [], []) == [OK]
+    assert searched == []
 
 
 def test_disk_full_of_a_node_that_is_gone_ends_by_itself(keyspace: Keyspace) -> None:
