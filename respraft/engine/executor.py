@@ -495,8 +495,12 @@ class Executor:
             self._keyspace.allow_writes(allowed=False)
         if self.context.effects.wanted:
             self.context.effects.add_expired(expired, revision)
-        self._meter.expired_fields += sum([sum(part.fields) for part in expired])
-        return sum([len(part.keys) + len(part.hashes) for part in expired])
+        count = 0
+        for part in expired:
+            count += len(part.keys) + len(part.hashes)
+            for fields in part.fields:
+                self._meter.expired_fields += fields
+        return count
 
     # A turn of reads.
 

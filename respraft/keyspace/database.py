@@ -10,7 +10,6 @@ Keys are those of clients here; `record.py` builds the store keys.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
 from typing import Final
 
 from respraft.keyspace.budget import RowBudget
@@ -346,11 +345,10 @@ class Database:
         """
         imports = self.imports
         passed, first_held = imports.passed.get(self.number, b""), imports.first_held()
-        entries = list(islice(self.expiries.items(max(self.first_entry, passed)), keys_max + 1))
-        seen = [entry for entry in entries[:keys_max] if index_expiry(entry[0]) <= time_ms]
+        seen, following = self._due_entries(max(self.first_entry, passed), time_ms, keys_max)
         due = [(entry, index_reference(value)) for entry, value in seen if imported_at(value) < first_held]
         deleted = {index_placed(entry): None for entry, reference in due if reference != PARTS}
-        keys = list(map(without_place, deleted))
+        keys = [without_place(key) for key in deleted]
         with_parts = [entry for entry, _ in due if index_placed(entry) not in deleted]
         self.records.delete_many(keys)
         self.expiries.delete_many([entry for entry, _ in due if index_placed(entry) in deleted])
@@ -359,14 +357,26 @@ class Database:
                 self.drop(reference)
         self.count -= len(deleted)
         self.expiring -= len(deleted)
-        following = next(iter(with_parts + [entry for entry, _ in entries[len(seen) :]]), None)
+        if with_parts:
+            following = with_parts[0]
         if passed or len(due) < len(seen):
             if seen:
                 passed = with_parts[0] if with_parts else seen[-1][0] + b"\0"
             imports.advance(self.number, passed, following)
             following = next(self.expiries.keys(self.first_entry), None)
         self._begin_index_at(following)
-        return keys, list(map(without_place, map(index_placed, with_parts)))
+        return keys, [without_place(index_placed(entry)) for entry in with_parts]
+
+    def _due_entries(
+        self, low: bytes, time_ms: int, most: int
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        """Return up to `most` rows of the expiry index that are due, from `low` on, and the next entry."""
+        due: list[tuple[bytes, bytes]] = []
+        for entry, value in self.expiries.items(low):
+            if len(due) == most or index_expiry(entry) > time_ms:
+                return due, entry
+            due.append((entry, value))
+        return due, None
 
     # Large values.
 
