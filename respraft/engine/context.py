@@ -28,7 +28,6 @@ from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
-    HAS_REFERENCE,
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
     STRING,
@@ -40,9 +39,9 @@ from respraft.keyspace.record import (
     end_of_life,
     expiry_of,
     has_lost_all_parts,
+    number_of,
     plain_header,
     refer,
-    reference_of,
     type_of,
     value_start,
 )
@@ -311,7 +310,7 @@ class Context:
             raise wrong_type()
         else:
             self.lookups.found += 1
-            number = int.from_bytes(reference_of(stored)[1:], "big") if stored[0] & HAS_REFERENCE else 0
+            number = number_of(stored)
             collection = kind(self.data, number, stored[value_start(stored) :])
             if number and number not in self._large.seen:
                 self._large.look(self.database, key, collection)

@@ -161,10 +161,9 @@ class RankIndex:
         page, part = place
         pages = self._row(b"p")
         key = b"c" + pages[4 * page : 4 * page + 4]
-        counts = bytearray(self._row(key))
+        counts = self._row(key)
         count = counts[part] + difference
-        counts[part] = count
-        self._rows.put(self._prefix + key, bytes(counts))
+        self._rows.put(self._prefix + key, counts[:part] + count.to_bytes(1, "big") + counts[part + 1 :])
         self._rows.put(self._prefix + b"p", _with_more(pages, page, difference))
         return count
 
@@ -338,8 +337,12 @@ class RankIndex:
 def _with_more(pages: bytes, page: int, difference: int) -> bytes:
     """Return the row about pages with another number of elements for one of them."""
     at = len(pages) // 2 + 4 * page
-    elements = int.from_bytes(pages[at : at + 4], "big") + difference
-    return pages[:at] + elements.to_bytes(4, "big") + pages[at + 4 :]
+    return pages[:at] + (_integer(pages, at) + difference).to_bytes(4, "big") + pages[at + 4 :]
+
+
+def _integer(row: bytes, at: int) -> int:
+    """Return the integer of 4 bytes at an offset. Once compiled, this is faster than `int.from_bytes`."""
+    return row[at] << 24 | row[at + 1] << 16 | row[at + 2] << 8 | row[at + 3]
 
 
 # Names lie in a row as: number of names (2), where each name ends (4 each), all names.
@@ -386,8 +389,8 @@ def _spliced(packed: bytes, position: int, removed: int, name: bytes | None) -> 
 def _name(packed: bytes, position: int) -> bytes:
     first = 2 + 4 * (packed[0] << 8 | packed[1])
     at = 4 * position + 2
-    start = int.from_bytes(packed[at - 4 : at], "big") if position else 0
-    return packed[first + start : first + int.from_bytes(packed[at : at + 4], "big")]
+    start = _integer(packed, at - 4) if position else 0
+    return packed[first + start : first + _integer(packed, at)]
 
 
 def _find(packed: bytes, key: bytes) -> int:

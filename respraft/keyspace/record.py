@@ -28,7 +28,7 @@ import struct
 from collections.abc import Sequence
 from itertools import repeat
 from operator import add
-from typing import Final, NamedTuple
+from typing import Final
 from zlib import crc32
 
 DATABASES: Final = 16
@@ -109,21 +109,25 @@ _plain: Final = struct.Struct(">BQ")
 _expiring: Final = struct.Struct(">BQQ")
 _two_longs: Final = struct.Struct(">QQ")
 _long: Final = struct.Struct(">Q").pack
+_long_at: Final = struct.Struct(">Q").unpack_from
 _place: Final = struct.Struct(">I").pack
 
 
-class Record(NamedTuple):
-    """A decoded record."""
+class Record:
+    """A decoded record. Compiled code builds a plain class several times as fast as a named tuple."""
 
-    type: int
-    expire_at: int
-    """Unix ms; 0 means none."""
-    revision: int
-    """(Log index << 20) | position of the writing command in its entry."""
-    reference: bytes
-    """Where the rest of the value lies; empty if the record has all of it."""
-    value: bytes
-    """A small string or collection; for large ones what describes them."""
+    __slots__ = ("expire_at", "reference", "revision", "type", "value")
+
+    def __init__(self, kind: int, expire_at: int, revision: int, reference: bytes, value: bytes) -> None:
+        self.type: Final = kind
+        self.expire_at: Final = expire_at
+        """Unix ms; 0 means none."""
+        self.revision: Final = revision
+        """(Log index << 20) | position of the writing command in its entry."""
+        self.reference: Final = reference
+        """Where the rest of the value lies; empty if the record has all of it."""
+        self.value: Final = value
+        """A small string or collection; for large ones what describes them."""
 
 
 def encode_record(kind: int, expire_at: int, revision: int, value: bytes, reference: bytes = b"") -> bytes:
@@ -176,14 +180,12 @@ def type_of(stored: bytes) -> int:
 
 def revision_in(stored: bytes) -> int:
     """Return the revision of a record."""
-    return int.from_bytes(stored[1:VALUE_AT], "big")
+    return _long_in(stored, 1)
 
 
 def expiry_of(stored: bytes) -> int:
     """Return the expire time of a record, or NO_EXPIRE_TIME."""
-    if stored[0] & HAS_TTL:
-        return int.from_bytes(stored[VALUE_AT:_EXPIRY_END], "big")
-    return NO_EXPIRE_TIME
+    return _long_in(stored, VALUE_AT) if stored[0] & HAS_TTL else NO_EXPIRE_TIME
 
 
 def parts_expiry_of(stored: bytes) -> int:
@@ -210,6 +212,11 @@ def reference_of(stored: bytes) -> bytes:
         return b""
     start = _EXPIRY_END if stored[0] & HAS_TTL else VALUE_AT
     return stored[start : start + _REFERENCE_BYTES]
+
+
+def number_of(stored: bytes) -> int:
+    """Return the number in the reference of a record; 0 if it has none."""
+    return _long_in(stored, value_start(stored) - 8) if stored[0] & HAS_REFERENCE else 0
 
 
 def value_start(stored: bytes) -> int:
@@ -291,7 +298,7 @@ def imported_at(value: bytes) -> int:
 
 def index_expiry(entry: bytes) -> int:
     """Return the expire time in a key of the expiry index."""
-    return int.from_bytes(entry[:8], "big")
+    return _long_in(entry, 0)
 
 
 def index_placed(entry: bytes) -> bytes:
@@ -323,3 +330,8 @@ def encode_counts(records: int, expiring: int) -> bytes | None:
 def decode_counts(stored: bytes | None) -> tuple[int, int]:
     """Return the numbers that `encode_counts` stored."""
     return (0, 0) if stored is None else _two_longs.unpack(stored)
+
+
+def _long_in(stored: bytes, at: int) -> int:
+    number: int = _long_at(stored, at)[0]
+    return number

@@ -12,6 +12,7 @@ from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
 from respraft.engine.key_scan import all_keys, random_key, scan_keys
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.record import (
+    ELEMENTS,
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
     PLACES,
@@ -20,6 +21,10 @@ from respraft.keyspace.record import (
     Record,
     decode_record,
     encode_record,
+    expiry_of,
+    number_of,
+    refer,
+    revision_in,
 )
 from respraft.keyspace.rows import undo
 from respraft.resp.errors import ReplyError
@@ -59,6 +64,11 @@ def context(session: Session) -> Context:
     return session.context
 
 
+def parts_of(record: Record | None) -> tuple[int, int, int, bytes, bytes]:
+    assert record is not None
+    return record.type, record.expire_at, record.revision, record.reference, record.value
+
+
 def put_hash(context: Context, key: bytes, expire_at: int = 0) -> None:
     old = context.data.get(key)
     context.data.put(key, encode_record(HASH, expire_at, 7, b"meta"), old)
@@ -67,18 +77,19 @@ def put_hash(context: Context, key: bytes, expire_at: int = 0) -> None:
 @pytest.mark.parametrize("expire_at", [0, 1, NOON, (1 << 63) - 1])
 @pytest.mark.parametrize("value", [b"", b"x", bytes(range(256))])
 def test_records_survive_their_encoding(expire_at: int, value: bytes) -> None:
-    record = Record(HASH, expire_at, (1 << 63) | 5, b"", value)
-    assert (
-        decode_record(encode_record(record.type, record.expire_at, record.revision, record.value)) == record
-    )
+    revision = (1 << 63) | 5
+    stored = encode_record(HASH, expire_at, revision, value)
+    assert parts_of(decode_record(stored)) == (HASH, expire_at, revision, b"", value)
+    assert (expiry_of(stored), revision_in(stored), number_of(stored)) == (expire_at, revision, 0)
+    assert number_of(encode_record(HASH, expire_at, 1, value, refer(ELEMENTS, revision))) == revision
 
 
 def test_a_record_shows_type_ttl_revision_and_value(context: Context) -> None:
     context.set_string(b"a", b"1", expire_at=NOON + 5)
     context.revision = (1 << 20) | 1
     context.set_string(b"b", b"2")
-    assert context.find(b"a") == Record(STRING, NOON + 5, 1 << 20, b"", b"1")
-    assert context.find(b"b") == Record(STRING, 0, (1 << 20) | 1, b"", b"2")
+    assert parts_of(context.find(b"a")) == (STRING, NOON + 5, 1 << 20, b"", b"1")
+    assert parts_of(context.find(b"b")) == (STRING, 0, (1 << 20) | 1, b"", b"2")
     assert context.find(b"c") is None
 
 
@@ -98,19 +109,19 @@ def test_ttls_are_kept_where_only_the_value_changes(context: Context) -> None:
     put_hash(context, b"h", NOON + 10)
     context.set_string(b"h", b"1", expire_at=NOON + 10)
     context.replace_string(b"h", b"other")
-    assert context.find(b"h") == Record(STRING, NOON + 10, 1 << 20, b"", b"other")
+    assert parts_of(context.find(b"h")) == (STRING, NOON + 10, 1 << 20, b"", b"other")
     context.replace_string(b"new", b"1")
-    assert context.find(b"new") == Record(STRING, 0, 1 << 20, b"", b"1")
+    assert parts_of(context.find(b"new")) == (STRING, 0, 1 << 20, b"", b"1")
     context.set_string(b"h", b"s")
-    assert context.find(b"h") == Record(STRING, 0, 1 << 20, b"", b"s")
+    assert parts_of(context.find(b"h")) == (STRING, 0, 1 << 20, b"", b"s")
 
 
 def test_ttls_come_and_go_and_one_in_the_past_removes_the_key(context: Context) -> None:
     put_hash(context, b"h")
     context.set_expiry(b"h", NOON + 1)
-    assert context.find(b"h") == Record(HASH, NOON + 1, 1 << 20, b"", b"meta")
+    assert parts_of(context.find(b"h")) == (HASH, NOON + 1, 1 << 20, b"", b"meta")
     context.set_expiry(b"h", 0)
-    assert context.find(b"h") == Record(HASH, 0, 1 << 20, b"", b"meta")
+    assert parts_of(context.find(b"h")) == (HASH, 0, 1 << 20, b"", b"meta")
     context.set_expiry(b"h", NOON)
     assert not context.exists(b"h")
     context.set_string(b"a", b"1")
@@ -125,7 +136,7 @@ def test_rename_and_copy_take_type_and_ttl_along(session: Session, context: Cont
     put_hash(context, b"h", NOON + 10)
     context.set_string(b"target", b"overwritten")
     context.rename(b"h", b"target")
-    assert context.find(b"target") == Record(HASH, NOON + 10, 1 << 20, b"", b"meta")
+    assert parts_of(context.find(b"target")) == (HASH, NOON + 10, 1 << 20, b"", b"meta")
     assert not context.exists(b"h")
     context.copy(b"target", b"h", target_database=4)
     assert context.exists_in(4, b"h") and not context.exists(b"h")
@@ -277,7 +288,7 @@ def test_undo_takes_back_the_clearing_of_databases(session: Session, context: Co
     context.set_string(b"committed", b"new")
     assert context.count() == 1
     undo(session.keyspace.journal)
-    assert context.find(b"committed") == Record(STRING, NOON + 50, 1 << 20, b"", b"1")
+    assert parts_of(context.find(b"committed")) == (STRING, NOON + 50, 1 << 20, b"", b"1")
     assert context.get_string(b"pending") == b"2"
     assert context.exists_in(0, b"committed")
     assert [data.count for data in session.keyspace.databases[:4]] == [1, 0, 0, 2]

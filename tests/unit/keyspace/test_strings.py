@@ -18,8 +18,12 @@ parts = st.binary(min_size=1, max_size=3) | st.builds(
 )
 
 
+def string(reference: bytes, value: bytes) -> Record:
+    return Record(STRING, 0, 0, reference, value)
+
+
 def new() -> tuple[Database, Record]:
-    return Keyspace(MemoryStateStore()).databases[0], Record(STRING, 0, 0, b"", b"")
+    return Keyspace(MemoryStateStore()).databases[0], string(b"", b"")
 
 
 @settings(max_examples=200, deadline=None)
@@ -30,12 +34,12 @@ def test_parts_are_written_and_read(
     database, record = new()
     model = bytearray(b"v" * length)
     if length > INLINE_BYTES_MAX:
-        record = record._replace(reference=database.create_value(bytes(model)), value=encode_length(length))
+        record = string(database.create_value(bytes(model)), encode_length(length))
     else:
-        record = record._replace(value=bytes(model))
+        record = string(b"", bytes(model))
     for offset, part in writes:
         reference, value = strings.write(database, record, offset, part)
-        record = record._replace(reference=reference, value=value)
+        record = string(reference, value)
         model.extend(bytes(max(0, offset - len(model))))
         model[offset : offset + len(part)] = part
     assert strings.length_of(record) == len(model)
@@ -46,7 +50,7 @@ def test_parts_are_written_and_read(
 def test_a_bit_far_behind_needs_one_row() -> None:
     database, record = new()
     reference, value = strings.write(database, record, 500_000_000, b"x")
-    record = record._replace(reference=reference, value=value)
+    record = string(reference, value)
     assert len(list(database.rows(int.from_bytes(reference[1:], "big")).keys())) == 1
     assert strings.length_of(record) == 500_000_001
     assert strings.read(database, record, 499_999_998, 500_000_001) == b"\0\0x"
