@@ -5,6 +5,7 @@ command's time, and a Unix time is converted. A key has expired once its expire 
 """
 
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol
 
 from respraft.engine.context import Context
@@ -58,7 +59,8 @@ TIME_UNITS: Final = {
 """The unit of each expiry option of SET and GETEX."""
 
 
-class Options(NamedTuple):
+@dataclass(slots=True)
+class Options:
     """The options of a SET or GETEX."""
 
     flags: set[bytes]
@@ -100,7 +102,7 @@ def parse_options(
         position += 1
         if option in flags:
             given.add(option)
-        elif unit in (None, TIME_UNITS.get(option)) and option in TIME_UNITS and position < len(args):
+        elif option in TIME_UNITS and (unit is None or unit is TIME_UNITS[option]) and position < len(args):
             unit, amount = TIME_UNITS[option], args[position]
             position += 1
         elif option in conditions and (condition is None or condition[0] == option) and position < len(args):

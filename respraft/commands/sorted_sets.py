@@ -69,7 +69,8 @@ def zadd(ctx: Context, args: list[bytes]) -> int | float | None:
     pairs = (len(args) - first) // 2
     if not pairs or (len(args) - first) % 2:
         raise syntax_error()
-    _check_add_options(options, pairs)
+    if options is not _NO_OPTIONS:
+        _check_add_options(options, pairs)
     scores = list(map(parse_double, args[first::2]))
     changed = ctx.open(SortedSet, args[1])
     if options.increments:

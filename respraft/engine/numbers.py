@@ -33,6 +33,7 @@ _EXPONENT_MIN: Final = -16445  # Of the last mantissa bit of the smallest denorm
 _OVERFLOW: Final = 1 << 16384
 _DECIMAL_EXPONENT_MAX: Final = 5000  # Beyond the range of a long double. Checked before a power is computed.
 _FRACTION_DIGITS: Final = 17  # Redis prints "%.17Lf".
+_UNDERSCORE: Final = ord("_")  # `in` finds a number in bytes several times as fast as other bytes.
 
 _INFINITY: Final = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 _DECIMAL: Final = re.compile(rb"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]+)?", re.IGNORECASE)
@@ -112,7 +113,7 @@ def parse_double(text: bytes) -> float:
         value = float(text)
     except ValueError:
         return _parse_hexadecimal_double(text)
-    if value - value != 0 or not value or b"_" in text or text != text.strip():
+    if value - value != 0 or not value or _UNDERSCORE in text or text != text.strip():
         # float() takes more spellings than C does ("1_0", " 1"), and says nothing of overflow.
         known = _DECIMAL.fullmatch(text)
         digits = text.lower().partition(b"e")[0]
