@@ -77,6 +77,7 @@ MODULES: Final = (
     "respraft/keyspace/write_buffer.py",
     "respraft/lua/interpreter.py",
     "respraft/lua/state.py",
+    "respraft/lua/values.py",
     "respraft/node/driver.py",
     "respraft/node/log_writer.py",
     "respraft/peer/codec.py",

@@ -104,6 +104,8 @@ class Script:
     """A script without mistakes."""
 
     text: bytes
+    sha: bytes
+    """Names it in errors."""
     read_only: bool
     """It says of itself that it does not write."""
 
@@ -149,7 +151,8 @@ class Interpreter:
             compiled = self._plain.compiled(text, library=False)
             if isinstance(compiled, bytes):
                 raise _not_compiled(compiled)
-            script = self._plain.scripts[text] = Script(text, flags is not None and "no-writes" in flags)
+            sha = sha1(text, usedforsecurity=False).hexdigest().encode()
+            script = self._plain.scripts[text] = Script(text, sha, flags is not None and "no-writes" in flags)
         return script
 
     def run(self, script: Script, words: list[bytes], keys: int, host: Host, seed: int) -> Reply:
@@ -169,9 +172,7 @@ class Interpreter:
         result = self._execute(None, script.text, words, keys, host, seed)
         if isinstance(result, bytes):
             raise _not_compiled(result)
-        if len(result) == SIMPLE:
-            return self.reply_of(result, b"")
-        return self.reply_of(result, sha1(script.text, usedforsecurity=False).hexdigest().encode())
+        return self.reply_of(result, script.sha)
 
     def run_library(
         self, code: bytes, called: bytes | None, words: list[bytes], keys: int, host: Host, seed: int

@@ -447,7 +447,9 @@ class State:
         if not isinstance(value, (list, dict)):
             return value if not isinstance(value, bytes) or self._takes(value, 0) else _NO_MEMORY
         strings = strings_in(value)
-        size = sum(map(len, strings))
+        size = 0
+        for string in strings:
+            size += len(string)
         if self._is_unlimited:  # The budget has bounded the reply.
             self._limit += ELEMENT_BYTES * len(strings)
         if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1) + ROOM_BYTES):

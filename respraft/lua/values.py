@@ -50,9 +50,10 @@ def to_lua(reply: Reply, protocol: int) -> Any:
 
 
 def _to_resp2(reply: Any) -> Any:
-    if isinstance(reply, float):
+    kind = type(reply)  # Behind `isinstance`, compiled code would drop the class of a number.
+    if issubclass(kind, float):
         return digits_of(reply)
-    if isinstance(reply, int):
+    if issubclass(kind, int):
         return int(reply)
     if isinstance(reply, (Decimal, Verbatim)):
         return reply.text
@@ -63,9 +64,10 @@ def _to_resp2(reply: Any) -> Any:
 
 
 def _to_resp3(reply: Any) -> Any:
-    if isinstance(reply, int):  # Also a boolean.
+    kind = type(reply)
+    if issubclass(kind, int):  # Also a boolean.
         return reply
-    if isinstance(reply, float):
+    if issubclass(kind, float):
         return {b"double": reply}
     if isinstance(reply, Decimal):
         return {b"double": float(reply.text)}
