@@ -62,6 +62,7 @@ MODULES: Final = (
     "respraft/keyspace/ranks.py",
     "respraft/keyspace/record.py",
     "respraft/keyspace/removals.py",
+    "respraft/keyspace/row_cache.py",
     "respraft/keyspace/rows.py",
     "respraft/keyspace/script_cache.py",
     "respraft/keyspace/sets.py",

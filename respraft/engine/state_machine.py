@@ -51,10 +51,6 @@ EXPIRED_KEYS_BESIDES: Final = 20
 """Expired keys that an entry with commands removes at most, plus two for each command. So expired keys
 become fewer under every load, and the store keeps up."""
 
-AGED_SHARE: Final = 16
-AGED_BYTES_MAX: Final = 1 << 20
-"""`age_cache` evicts this part of the row cache, and at most so many bytes: a few milliseconds of work."""
-
 Replay: TypeAlias = Callable[[Keyspace, int, int, Sequence[Args], Sequence[int]], None]
 """Applies a log entry of the first release (`commands/first_release.py`)."""
 
@@ -265,7 +261,7 @@ class KeyspaceMachine:
             effects = self._executor.context.effects.take()
             self._keyspace.commit({**meta, KEY_OF_CONVERSION.removeprefix(META): b""})
             self.flush()
-            self._open(self._store)
+            self.restore(self._store)
             return effects
         self._keyspace.commit(meta)
         return self._executor.context.effects.take()
@@ -280,11 +276,8 @@ class KeyspaceMachine:
         return self._keyspace.takes_more()
 
     def age_cache(self) -> None:
-        """Evict some old rows if the row cache grows. Call this every few seconds, between two turns.
-
-        Keys that come and go would fill the cache, however slowly. So it stays at what a few minutes bring.
-        """
-        self._keyspace.age(min(self._keyspace.read_bytes // AGED_SHARE, AGED_BYTES_MAX))
+        """Let the row cache forget keys that came and went (`Keyspace.age`). Call this every few seconds."""
+        self._keyspace.age()
 
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""
@@ -404,8 +397,9 @@ class KeyspaceMachine:
 
     def restore(self, state: StateStore) -> None:
         """Go over to another store. Changes that are not written yet are dropped."""
-        self._evicted_bytes = self.evicted_bytes
+        self._evicted_bytes, earlier = self.evicted_bytes, self._keyspace
         self._open(state)
+        self._keyspace.succeed(earlier)
 
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""

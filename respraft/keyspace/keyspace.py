@@ -6,6 +6,9 @@ keeps beside them. So the store always has the state at the end of a run: the ap
 entries the log must replay after a crash. Half a run would make an INCR count twice.
 
 A thread does the writing. Writes are made in order.
+
+The row cache may have gigabytes, so work on it comes in short steps, one in each turn (`takes_more`): written
+rows return to it, dropped caches are freed, and absent keys age.
 """
 
 from collections import deque
@@ -37,13 +40,14 @@ from respraft.keyspace.record import (
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
-from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, Journal, Rows, Tally, end_of
+from respraft.keyspace.row_cache import EVICTED_AT_ONCE
+from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
 from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
-from respraft.storage.state_batches import Block, Step, let_go
+from respraft.storage.state_batches import Block, Step
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
@@ -63,11 +67,13 @@ read would copy them again, and keep its copy while it waits for a worker."""
 CACHE_BYTES_MAX: Final = 32 << 20
 """Memory for rows that were read from the store: 100,000 keys of 100 bytes."""
 
-EVICTED_AT_ONCE: Final = 1024
-"""Rows that one map evicts from the read cache before it is the next map's turn."""
+IDLE_MAPS_MAX: Final = 32_000
+"""Open maps without changes, however large the row cache is. The garbage collector visits each of them, and
+so does FLUSHALL."""
 
 ROWS_AT_ONCE: Final = 256
-"""Rows whose store keys the thread builds at once. The event loop waits for the GIL meanwhile."""
+"""Rows whose store keys the thread builds at once, or that return to the row cache in a turn without writes.
+Clients wait meanwhile."""
 
 META_NUMBER: Final = b"keyspace/number"
 META_DATABASES: Final = b"keyspace/databases"
@@ -116,7 +122,7 @@ class Keyspace:
         times."""
         self.evicted_bytes = 0
         """How much `trim` has evicted."""
-        self._aged_bytes = 0  # The size of the read cache after the last `age`.
+        self._aging: Iterator[bool] | None = None  # The steps that `age` has begun.
         self.journal: Journal = []
         """What the present command has changed. The executor empties it after each command."""
         self._meta: dict[bytes, bytes] = {}  # What this object has stored there; the store has the rest.
@@ -156,6 +162,8 @@ class Keyspace:
         """Nodes whose disk is nearly full, by their id."""
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
+        self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
+        self._seen_bytes = 0  # `changed_bytes` at the last `takes_more`.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._due = False  # The buffered changes should go to the store as soon as it is free.
         self._full = False  # The buffer takes nothing more until then.
@@ -213,9 +221,9 @@ class Keyspace:
         self._meta.update(meta)
         self._uncommitted = False
         tally, most = self._tally, self._changed_bytes_max
-        if tally.changed_bytes >= most:
-            # Overwritten values count until the changes are weighed. Weighing visits every change, so a
-            # keyspace that is almost full is not weighed again and again.
+        if tally.changed_bytes >= (BUFFERED_WHILE_BUSY * most if self._due else most):
+            # Overwritten values count until the changes are weighed. Weighing visits each changed map, so a
+            # keyspace that is almost full, or waits for the store, is not weighed again and again.
             tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
             self._due = self._due or tally.changed_bytes >= most * 3 // 4
         self._full = self._due and self.is_overfull()
@@ -227,7 +235,19 @@ class Keyspace:
         return self._tally.changed_bytes >= BUFFERED_WHILE_BUSY * self._changed_bytes_max
 
     def takes_more(self) -> bool:
-        """Tell whether more may be changed now. False: the buffer is full, and the store is still busy."""
+        """Tell whether more may be changed now. False: the buffer is full, and the store is still busy.
+
+        Each call also does a step of the work on the row cache. Call it between two commands.
+        """
+        tally = self._tally
+        if self._returning:  # Written changes leave at least as fast as new ones come.
+            grown = max(0, tally.changed_bytes - self._seen_bytes)
+            self._return_written(ROWS_AT_ONCE + grown // ROW_OVERHEAD_BYTES)
+        self._seen_bytes = tally.changed_bytes
+        if tally.dropped:
+            tally.free_dropped(EVICTED_AT_ONCE)
+        elif self._aging is not None and not next(self._aging, False):
+            self._aging = None
         while self._on_way and self._on_way[0].done():
             self._on_way.popleft().result()  # Raises what went wrong.
         if self._due and not self._on_way:
@@ -257,7 +277,7 @@ class Keyspace:
 
     @property
     def read_bytes(self) -> int:
-        """Return about how much memory the rows take that were read from the store."""
+        """Return about how much memory the row cache takes."""
         return self._tally.read_bytes
 
     def check_tally(self) -> None:
@@ -265,11 +285,14 @@ class Keyspace:
         tally = self._tally
         maps = {rows for database in self._by_number for rows in database.maps()}
         collections = {rows for database in self._by_number for rows in database.collections.values()}
-        assert collections <= tally.reading.keys() <= maps, "exactly the open maps can be evicted"
+        cached = {rows for rows in maps if rows.weigh_read()}
+        assert collections | cached <= tally.reading.keys() <= maps, "exactly the open maps can be evicted"
         assert {rows for rows in maps if rows.changed} <= tally.changed.keys(), "a change would be lost"
         assert tally.changed.keys() <= maps, "a closed map would be written"
-        assert tally.read_bytes == sum([rows.weigh_read() for rows in maps]), "the read cache is miscounted"
-        assert tally.changed_bytes >= sum([rows.weigh() for rows in maps]), "changes are undercounted"
+        size = sum([rows.weigh_read() for rows in maps]) + sum([cache.recount() for cache in tally.dropped])
+        assert tally.read_bytes == size, "the read cache is miscounted"
+        weight, recount = sum([rows.weigh() for rows in maps]), sum([rows.recount() for rows in maps])
+        assert tally.changed_bytes >= weight >= recount, "changes are undercounted"
 
     @property
     def changed_bytes(self) -> int:
@@ -328,7 +351,7 @@ class Keyspace:
         parts = [(rows.prefix, rows.copy_changes()) for rows in self._tally.changed]
         store, size = self._store, self._tally.changed_bytes
         self._due = self._due or size > COPIED_BYTES_MAX
-        return lambda: _step(store, besides, parts, cleared, [], size, [])
+        return lambda: _step(store, besides, parts, cleared, [], size)
 
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""
@@ -343,8 +366,19 @@ class Keyspace:
         dropped = [crc32(prefix) for database in self._by_number for prefix in database.dropped]
         return sum([rows.checksum_of_changes() for rows in self._tally.changed]) + sum(dropped) & 0xFFFFFFFF
 
+    def succeed(self, earlier: "Keyspace") -> None:
+        """Take the row cache of a keyspace that is not used again. It counts here until it is freed."""
+        for rows in earlier._tally.reading:
+            rows.drop_cache()
+        dropped = earlier._tally.dropped
+        size = sum([cache.size for cache in dropped])
+        earlier._tally.read_bytes -= size
+        self._tally.read_bytes += size
+        self._tally.dropped.extend(dropped)
+        dropped.clear()
+
     def release(self) -> Iterator[bool]:
-        """Free the memory in short steps. The store has all changes, and the keyspace is not used again."""
+        """Free the changes in short steps. The store has them all, and the keyspace is not used again."""
         freed = 0
         for rows in [*self._written, *self._tally.reading]:
             for entries in rows.release():
@@ -358,36 +392,56 @@ class Keyspace:
                         freed = 0
                         yield True
         self._written.clear()
+        self._returning.clear()
+        self._aging = None
         self._tally.reading.clear()
         for database in self._by_number:
             database.collections.clear()
 
     def trim(self) -> None:
-        """Evict rows from the read cache until it is within its limit."""
-        if self._tally.read_bytes > self._read_bytes_max:
-            before = self._tally.read_bytes
-            self._evict_to(self._read_bytes_max)
-            self.evicted_bytes += before - self._tally.read_bytes
-
-    def age(self, bytes_max: int) -> None:
-        """Evict about so many bytes of old rows, or what the read cache has grown since the last call."""
-        self._evict_to(max(self._aged_bytes, self._tally.read_bytes - bytes_max))
-        self._aged_bytes = self._tally.read_bytes
-
-    def _evict_to(self, size: int) -> None:
-        reading = self._tally.reading
-        turns = len(reading)
-        while self._tally.read_bytes > size and turns:
+        """Evict rows from the read cache until it is within its limits."""
+        tally = self._tally
+        while tally.dropped and tally.read_bytes > self._read_bytes_max:
+            tally.free_dropped(EVICTED_AT_ONCE)
+        reading, before = tally.reading, tally.read_bytes
+        maps_max = IDLE_MAPS_MAX + len(tally.changed) + len(self._written)
+        busy: list[Rows] = []  # Maps that stay, but have nothing more to evict.
+        while reading and (tally.read_bytes > self._read_bytes_max or len(reading) + len(busy) > maps_max):
             rows = next(iter(reading))
             del reading[rows]
             if not rows.forget(EVICTED_AT_ONCE):
                 reading[rows] = None
             elif rows.idle:
                 self._by_number[rows.prefix[1]].evict(rows)
-                turns -= 1
             else:
-                reading[rows] = None
-                turns -= 1
+                busy.append(rows)
+        for rows in busy:
+            reading[rows] = None
+        self.evicted_bytes += before - tally.read_bytes
+
+    def age(self) -> None:
+        """Begin to free what no data needs: some absent keys, and places and maps without a cached row."""
+        if self._aging is None:
+            self._aging = self._age(list(self._tally.reading))
+
+    def _age(self, maps: list[Rows]) -> Iterator[bool]:
+        for number, rows in enumerate(maps, 1):
+            yield from rows.age()
+            if rows.is_empty:
+                self._by_number[rows.prefix[1]].evict(rows)
+            if number % ROWS_AT_ONCE == 0:
+                yield True
+
+    def _return_written(self, rows_max: int) -> None:
+        """Move so many written rows to the row cache. Those of system tables are rarely read again."""
+        returning = self._returning
+        while returning and rows_max > 0:
+            rows = returning[0]
+            taken = rows.return_written(rows_max, keep=rows.prefix[1] < DATABASES)
+            if taken < rows_max:
+                returning.popleft()
+            rows_max -= max(taken, 1)
+        self.trim()
 
     def unpin(self) -> None:
         """Let the read cache evict the large rows that commands have read. Call this between commands."""
@@ -433,18 +487,19 @@ class Keyspace:
                 database.clearing = write
             dropped += database.dropped
             database.clears, database.dropped = False, {}
-        done = [changes for rows in self._written for changes in rows.drop_written()]
+        self._returning = deque([rows for rows in self._written if rows.retire_written()])
         changed = list(self._tally.changed)
         parts = [(rows.prefix, rows.hand_over(write)) for rows in changed]
         self._written = {rows: None for rows in [*self._written, *changed] if rows.has_handed_over}
         size = self._tally.changed_bytes
         self._tally.changed.clear()
-        self._tally.changed_bytes = 0
+        self._tally.changed_bytes = self._seen_bytes = 0
         future = self._store.begin_write_down(
-            lambda: _step(self._store, besides, parts, cleared, dropped, size, done)
+            lambda: _step(self._store, besides, parts, cleared, dropped, size)
         )
         future.add_done_callback(lambda future: _mark(write, future))
         self._on_way.append(future)
+        self._return_written(ROWS_AT_ONCE)
         return future
 
 
@@ -481,11 +536,8 @@ def _step(
     cleared: list[tuple[bytes, bytes]],
     dropped: list[bytes],
     size: int,
-    done: list[WriteBuffer],
 ) -> Step:
-    """Build the write, and free the memory of earlier changes. This runs on the store's thread."""
-    for changes in done:
-        let_go(changes.rows)
+    """Build the write. This runs on the store's thread."""
     cleared = cleared + [_range(prefix) for prefix, changes in parts if changes.clears]
     cleared += [(prefix + low, prefix + high) for prefix, changes in parts for low, high in changes.ranges]
     deleted: list[bytes] = []

@@ -5,10 +5,11 @@ each large collection. A map holds the rows of the store whose keys begin with o
 
     recent       changes since the last hand-over to the store; only these may grow
     on the way   changes that a thread writes to the store, newest first, and the last written ones
-    read         rows that were read from the store, to be read again; None: the store has no such row
+    read         the row cache (`row_cache.py`): rows that were read from the store, or written to it
     the store    everything else
 
-A row is looked up in this order.
+A row is looked up in this order. A change takes its row out of the cache, so the cache is never stale. The
+row returns some time after the store has it (`return_written`).
 
 Most maps have the same keys in memory as in the store. The records of a database are sorted by the place of
 their key (`record.py`). To compute a place takes longer than to find a row in memory. So such a map is
@@ -19,13 +20,15 @@ that the store always has the state at the end of a log entry. `hand_over` is th
 """
 
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Iterator
-from itertools import chain, islice, repeat
+from itertools import chain, repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import placed, without_place
+from respraft.keyspace.row_cache import RowCache
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, gaps, newest
 from respraft.storage.state_interface import StateStore
 
@@ -117,6 +120,7 @@ class Tally:
     __slots__ = (
         "changed",
         "changed_bytes",
+        "dropped",
         "marks",
         "read_bytes",
         "read_bytes_max",
@@ -137,8 +141,10 @@ class Tally:
         """Memory of these changes, values included that were overwritten since."""
         self.reading: dict[Rows, None] = {}
         """Open maps that may have memory to give back, all collections among them. The oldest comes first."""
+        self.dropped: deque[RowCache] = deque()
+        """Caches that no map uses any more. To free one at once would stop the event loop."""
         self.read_bytes = 0
-        """The sum of `weigh_read` of all open maps."""
+        """The sum of `weigh_read` of all open maps, and the size of the dropped caches."""
         self.read_bytes_max = read_bytes_max
         """Above this, maps cache only the rows that a budget pins."""
         self.written_bytes = 0
@@ -149,6 +155,16 @@ class Tally:
         if not self.writable:
             raise ReadOnly
 
+    def free_dropped(self, rows_max: int) -> None:
+        """Free up to so many rows of the dropped caches."""
+        while self.dropped and rows_max > 0:
+            cache = self.dropped[0]
+            self.read_bytes -= cache.size
+            rows_max -= cache.evict(rows_max)
+            self.read_bytes += cache.size
+            if not cache.size:
+                self.dropped.popleft()
+
 
 class Rows:
     """Keys are those of the store without the map's prefix."""
@@ -156,11 +172,13 @@ class Rows:
     __slots__ = (
         "_below",
         "_collection",
+        "_has_missed",
         "_journal",
         "_open",
         "_placed",
         "_read",
         "_recent",
+        "_retired",
         "_store",
         "_tally",
         "budget",
@@ -201,7 +219,9 @@ class Rows:
         self._placed = placed
         self._recent = WriteBuffer(placed=placed, hides=empty, clears=clears)
         self._below: list[WriteBuffer] = []
-        self._read: dict[bytes, bytes | None] = {}
+        self._retired = 0  # So many at the end of `_below` are for `return_written`.
+        self._read = RowCache(ROW_OVERHEAD_BYTES)
+        self._has_missed = False  # Whether a lookup has asked the store. Some maps are only iterated.
         self._collection = collection
         self.budget: Final = budget or RowBudget()
         self._open = False
@@ -218,7 +238,7 @@ class Rows:
             tally.changed[self] = None
 
     def close(self) -> None:
-        """Leave the tally, and free the read cache. Only the map's owner calls this.
+        """Leave the tally, and drop the row cache. Only the map's owner calls this.
 
         Recent changes do not go to the store unless the map is opened again. A closed map caches nothing.
         """
@@ -227,8 +247,14 @@ class Rows:
         tally = self._tally
         tally.reading.pop(self, None)
         tally.changed.pop(self, None)
-        tally.read_bytes -= self.weigh_read()
-        self._read = {}
+        tally.read_bytes -= MAP_BYTES if self._collection else 0
+        self.drop_cache()
+
+    def drop_cache(self) -> None:
+        """Begin with an empty row cache. This takes the same time for every size."""
+        if self._read.size:
+            self._tally.dropped.append(self._read)
+            self._read = RowCache(ROW_OVERHEAD_BYTES)
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row; None if there is no such row."""
@@ -236,6 +262,7 @@ class Rows:
         if value is UNKNOWN:
             value = self._find_below(key)
             if value is UNKNOWN:
+                self._has_missed = True
                 value = self._store.get(self.prefix + (placed(key) if self._placed else key))
                 if self._charge_get(key, value) or self._tally.read_bytes <= self._tally.read_bytes_max:
                     self._keep_one(key, value)
@@ -284,7 +311,7 @@ class Rows:
         if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
             self._journal.append((self, key, before, created))
         if before is UNKNOWN:
-            read = self._read.pop(key, UNKNOWN)
+            read = self._read.take(key)
             if read is not UNKNOWN:
                 tally.read_bytes -= _memory(key, read)
             if new or read is None or recent.hides:
@@ -292,16 +319,18 @@ class Rows:
                     return  # There is nothing to delete.
                 recent.created.add(key)
             recent.add_keys((key,))
+            recent.size += len(key)
             tally.changed_bytes += ROW_OVERHEAD_BYTES + len(key)
         elif value is None and created:
-            recent.created.remove(key)
-            del rows[key]
-            recent.discard_key(key)
+            recent.remove_row(key)
             if not recent.hides:  # Locks and queues are created and deleted repeatedly, so cache the absence.
                 self._keep_one(key, None)
             return
+        elif before is not None:
+            recent.size -= len(before)
         rows[key] = value
         if value is not None:
+            recent.size += len(value)
             tally.changed_bytes += len(value)
 
     def delete(self, key: bytes) -> None:
@@ -322,18 +351,16 @@ class Rows:
         keys = list(recent.order().between(low, high))
         self._begin_changes(keys)
         for key in keys:
-            del recent.rows[key]
-            recent.discard_key(key)
-        recent.created.difference_update(keys)
+            recent.remove_row(key)
         recent.ranges.append((low, high))
         self._journal.append(_Range(self))
-        self.forget(len(self._read))
+        self.drop_cache()
 
     def undo_drop_range(self) -> None:
         """Undo the last `drop_range` for the rows that had no recent change."""
         self._recent.ranges.pop()
         self._recent.blanks.clear()
-        self.forget(len(self._read))
+        self.drop_cache()
 
     def put_new(self, keys: list[bytes], values: list[bytes]) -> None:
         """Create rows of a collection that are not there, as the caller knows."""
@@ -360,14 +387,19 @@ class Rows:
         recent.blanks.clear()
         keys = list(rows)
         before = list(map(recent.rows.get, keys, repeat(UNKNOWN)))
+        recent.size -= sum(map(len, filter(None, before)))
         if UNKNOWN in before:
             coming = [key for key, value in zip(keys, before, strict=True) if value is UNKNOWN]
             before = _filled(before, self._find_many_below(coming, keep=False))
             self._drop_read(coming)
             recent.add_keys(coming)
-            tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + sum(map(len, coming))
+            size = sum(map(len, coming))
+            recent.size += size + len(UNKNOWN) * len(coming)  # These had no value to subtract.
+            tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
         recent.rows.update(rows)
-        tally.changed_bytes += sum(map(len, rows.values()))
+        size = sum(map(len, rows.values()))
+        recent.size += size
+        tally.changed_bytes += size
         return before
 
     def create_many(self, keys: list[bytes], values: list[bytes]) -> None:
@@ -382,9 +414,9 @@ class Rows:
         recent.add_keys(coming)
         recent.created.update(coming)
         recent.rows.update(zip(keys, values, strict=True))
-        tally.changed_bytes += (
-            ROW_OVERHEAD_BYTES * len(coming) + sum(map(len, coming)) + sum(map(len, values))
-        )
+        size = sum(map(len, coming)) + sum(map(len, values))
+        recent.size += size
+        tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
 
     def delete_many(self, keys: list[bytes]) -> None:
         """Delete rows that are there, as the caller knows. This cannot be undone."""
@@ -393,18 +425,11 @@ class Rows:
         if not recent.rows:
             tally.changed[self] = None
         created = recent.created
-        if created:
-            for key in keys:
-                if key in created:
-                    created.remove(key)
-                    del recent.rows[key]
-                    recent.discard_key(key)
-                else:
-                    recent.add_keys([key])
-                    recent.rows[key] = None
-        else:
-            recent.add_keys(keys)
-            recent.rows.update(dict.fromkeys(keys))
+        for key in keys:
+            if key in created:
+                recent.remove_row(key)
+            else:
+                recent.set_row(key, None)
         self._drop_read(keys)
         tally.changed_bytes += ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
 
@@ -434,16 +459,14 @@ class Rows:
         recent = self._recent
         recent.blanks.clear()
         if before is UNKNOWN:
-            if recent.rows.pop(key, UNKNOWN) is not UNKNOWN:
-                recent.discard_key(key)
-            recent.created.discard(key)
+            if key in recent.rows:
+                recent.remove_row(key)
             return
         if key not in recent.rows:
             # The command may have looked for the row that it had deleted, and the store may not have it yet.
             self._drop_read([key])
-            recent.add_keys([key])
             self._tally.changed[self] = None
-        recent.rows[key] = before
+        recent.set_row(key, before)
         if created:
             recent.created.add(key)
 
@@ -458,8 +481,13 @@ class Rows:
         return not self.changed and all(changes.write.done for changes in self._below)
 
     @property
+    def is_empty(self) -> bool:
+        """Whether it has neither changes nor cached rows in memory."""
+        return not (self.changed or self._below or self._read.size)
+
+    @property
     def has_handed_over(self) -> bool:
-        """Whether it keeps changes that `drop_written` has not returned yet."""
+        """Whether it keeps changes that `return_written` has not taken yet."""
         return bool(self._below)
 
     def hand_over(self, write: StoreWrite) -> WriteBuffer:
@@ -479,12 +507,35 @@ class Rows:
         copy.rows, copy.ranges = self._recent.rows.copy(), self._recent.ranges.copy()
         return copy
 
-    def drop_written(self) -> list[WriteBuffer]:
-        """Forget the changes that have arrived in the store, and return them."""
-        written = [changes for changes in self._below if changes.write.done]
-        if written:
-            self._below = [changes for changes in self._below if changes not in written]
-        return written
+    def retire_written(self) -> bool:
+        """Leave the changes that the store has to `return_written`. Tell whether there are any."""
+        below = self._below
+        while self._retired < len(below) and below[-1 - self._retired].write.done:
+            self._retired += 1
+            below[-self._retired].hides = False
+        return self._retired > 0
+
+    def return_written(self, rows_max: int, *, keep: bool) -> int:
+        """Take up to so many rows out of the retired changes; return how many. Fewer: no more are left.
+
+        With `keep`, those that have not changed since go to the row cache.
+        """
+        taken = 0
+        while self._retired and taken < rows_max:
+            oldest = self._below[-1]
+            oldest.ranges = []  # The store answers for the rows that leave.
+            rows = [oldest.rows.popitem() for _ in range(min(rows_max - taken, len(oldest.rows)))]
+            taken += len(rows)
+            newer = [self._recent, *self._below[:-1]]
+            if keep and self._has_missed and not _has_ranges(newer):
+                for changes in newer:
+                    changed = changes.rows
+                    rows = [row for row in rows if row[1] is not None and row[0] not in changed]
+                self._keep([row[0] for row in rows], [row[1] for row in rows])
+            if not oldest.rows:
+                self._below.pop()
+                self._retired -= 1
+        return taken
 
     def checksum_of_changes(self) -> int:
         """Return a checksum of the recent changes. Their order does not count."""
@@ -496,25 +547,40 @@ class Rows:
         return total
 
     def release(self) -> list[dict[bytes, bytes | None]]:
-        """Return the dictionaries that have the memory of this map. Nobody uses the map any more."""
-        return [self._read, *[changes.rows for changes in (self._recent, *self._below)]]
+        """Return the dictionaries that have the changes of this map. Nobody uses the map any more."""
+        return [changes.rows for changes in (self._recent, *self._below)]
 
     def forget(self, rows_max: int) -> bool:
         """Evict the oldest rows of the read cache. Return whether it is empty."""
-        self._drop_read(list(islice(self._read, rows_max)))
-        return not self._read
+        before = self._read.size
+        self._read.evict(rows_max)
+        self._tally.read_bytes -= before - self._read.size
+        return not self._read.size
+
+    def age(self) -> Iterator[bool]:
+        """Evict some absent keys, and free the places of removed rows. The map may change between steps."""
+        before = self._read.size
+        self._read.age()
+        self._tally.read_bytes -= before - self._read.size
+        return self._read.shrink()
 
     def weigh(self) -> int:
         """Return the memory of the recent changes."""
-        return _memory_of_all(self._recent.rows)
+        return ROW_OVERHEAD_BYTES * len(self._recent.rows) + self._recent.size
+
+    def recount(self) -> int:
+        """Return what `weigh` should. For tests: it looks at each row."""
+        return sum(
+            [ROW_OVERHEAD_BYTES + len(key) + len(row or b"") for key, row in self._recent.rows.items()]
+        )
 
     def weigh_present(self) -> int:
         """Return the bytes of the recently written rows that are there. No cache changes this number."""
         return sum([len(key) + len(value) for key, value in self._recent.rows.items() if value is not None])
 
     def weigh_read(self) -> int:
-        """Return the memory of the map itself, and of the rows that were read from the store."""
-        return (MAP_BYTES if self._collection else 0) + _memory_of_all(self._read)
+        """Return the memory of the map itself, and of its row cache. For tests: it looks at each row."""
+        return (MAP_BYTES if self._collection else 0) + self._read.recount()
 
     def _begin_changes(self, keys: list[bytes]) -> None:
         """Give the journal what it needs to undo a change of many rows."""
@@ -565,7 +631,7 @@ class Rows:
                 return value
             if changes.hides or (changes.ranges and changes.covers(key)):
                 return None
-        return self._read.get(key, UNKNOWN)
+        return self._read.get(key)
 
     def _find_many_below(self, keys: list[bytes], *, keep: bool) -> list[bytes | None]:
         """Return the values of rows that have no recent change.
@@ -577,9 +643,7 @@ class Rows:
         if self._recent.hides:
             return [None] * len(keys)
         has_ranges = _has_ranges(self._below) or bool(self._recent.ranges)
-        values: list[bytes | None] = list(
-            map(self._find_below, keys) if has_ranges else map(self._read.get, keys, repeat(UNKNOWN))
-        )
+        values = list(map(self._find_below, keys)) if has_ranges else self._read.get_many(keys)
         for changes in self._below:
             missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
             if not missing:
@@ -588,7 +652,7 @@ class Rows:
             values = _filled(values, list(map(changes.rows.get, missing, repeat(rest))))
         missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
         if missing:
-            prefix = self.prefix
+            prefix, self._has_missed = self.prefix, True
             found = self._store.get_many([prefix + key for key in self._recent.in_order(missing)])
             if keep:
                 self._keep(missing, found)
@@ -597,34 +661,23 @@ class Rows:
 
     def _keep_one(self, key: bytes, value: bytes | None) -> None:
         """Cache a row of the store, or its absence. The key must not be cached yet."""
-        if not self._open:
-            return
-        if not self._read:
-            self._tally.reading[self] = None
-        self._read[key] = value
-        self._tally.read_bytes += _memory(key, value)
+        if self._open:
+            if not self._read.size:
+                self._tally.reading[self] = None
+            self._tally.read_bytes += self._read.add(key, value)
 
     def _keep(self, keys: list[bytes], values: list[bytes | None]) -> None:
-        if not self._open:
-            return
-        if not self._read:
-            self._tally.reading[self] = None
-        kept = len(self._read)
-        self._read.update(zip(keys, values, strict=True))
-        if len(self._read) - kept < len(keys):  # A key came twice.
-            found = dict(zip(keys, values, strict=True))
-            keys, values = list(found), list(found.values())
-        self._tally.read_bytes += (
-            ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys)) + sum(map(len, filter(None, values)))
-        )
+        if self._open:
+            if not self._read.size:
+                self._tally.reading[self] = None
+            self._tally.read_bytes += self._read.add_many(keys, values)
 
     def _drop_read(self, keys: list[bytes]) -> None:
-        read = self._read
-        if read:
+        read, before = self._read, self._read.size
+        if before:
             for key in keys:
-                value = read.pop(key, UNKNOWN)
-                if value is not UNKNOWN:
-                    self._tally.read_bytes -= _memory(key, value)
+                read.take(key)
+            self._tally.read_bytes -= before - read.size
 
     def _stored(
         self, low: bytes, high: bytes | None, *, reverse: bool, values: bool
@@ -745,10 +798,6 @@ def _filled(values: list[bytes | None], found: list[bytes | None]) -> list[bytes
         return found
     rest = iter(found)
     return [next(rest) if value is UNKNOWN else value for value in values]
-
-
-def _memory_of_all(rows: dict[bytes, bytes | None]) -> int:
-    return ROW_OVERHEAD_BYTES * len(rows) + sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
 
 
 def _memory(key: bytes, value: bytes | None) -> int:

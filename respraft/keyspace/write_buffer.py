@@ -34,6 +34,7 @@ class WriteBuffer:
         "placed",
         "ranges",
         "rows",
+        "size",
         "write",
     )
 
@@ -42,6 +43,8 @@ class WriteBuffer:
         """Whether the map is placed."""
         self.rows: dict[bytes, bytes | None] = {}
         """New values. None: the row is deleted."""
+        self.size = 0
+        """The bytes of the keys and values in `rows`, until the hand-over."""
         self.created: set[bytes] = set()
         """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
         self.ranges: list[tuple[bytes, bytes]] = []
@@ -72,6 +75,26 @@ class WriteBuffer:
         """Tell whether a key lies in one of the deleted ranges."""
         return any(low <= key < high for low, high in self.ranges)
 
+    def set_row(self, key: bytes, value: bytes | None) -> None:
+        """Note the new value of a row. None: it is deleted."""
+        before = self.rows.get(key, UNKNOWN)
+        if before is UNKNOWN:
+            self.size += len(key)
+            if self._order is not None:
+                self.add_keys((key,))
+        elif before is not None:
+            self.size -= len(before)
+        self.rows[key] = value
+        self.size += 0 if value is None else len(value)
+
+    def remove_row(self, key: bytes) -> None:
+        """Forget the change of a row."""
+        before = self.rows.pop(key)
+        self.size -= len(key) + (0 if before is None else len(before))
+        self.created.discard(key)
+        if self._order is not None:
+            self._order.discard(placed(key) if self.placed else key)
+
     def add_keys(self, keys: Iterable[bytes]) -> None:
         """Note that `rows` gets new keys."""
         if self._order is not None:
@@ -97,11 +120,6 @@ class WriteBuffer:
         """Note that `rows` gets or loses so many keys. Sorting all keys again may be cheaper then."""
         if count > max(PIECE_KEYS, len(self.rows) // 4):
             self._order = None
-
-    def discard_key(self, key: bytes) -> None:
-        """Note that `rows` loses a key."""
-        if self._order is not None:
-            self._order.discard(placed(key) if self.placed else key)
 
 
 def newest(key: bytes, over: list[WriteBuffer]) -> bytes | None:

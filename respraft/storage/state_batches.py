@@ -12,7 +12,7 @@ import select
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 HALF_WAY: Final = b"\0half"
 """The mark: a key that exists during a write in pieces. No other key begins with a zero byte."""
@@ -26,9 +26,6 @@ BYTES_AT_ONCE: Final = 256 << 10
 """Bytes in a piece. The kernel has to allocate and clear the pages of a larger batch each time
 (`server/stats/memory.py`).
 """
-
-ENTRIES_AT_ONCE: Final = 256
-"""Entries of a dictionary that `let_go` removes at once."""
 
 _PAUSE_S: Final = 10e-6
 """The kernel waits for 60 us. That is enough for another thread to wake up and take the GIL."""
@@ -100,11 +97,3 @@ def hurry_until(done: Future[None]) -> None:
     """
     _awaited.add(done)
     done.add_done_callback(_awaited.discard)
-
-
-def let_go(entries: dict[bytes, Any]) -> None:
-    """Empty a large dictionary in small pieces. Nobody else may use it."""
-    while entries:
-        for _ in range(min(ENTRIES_AT_ONCE, len(entries))):
-            entries.popitem()
-        give_way()

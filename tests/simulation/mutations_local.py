@@ -109,7 +109,7 @@ def _deleted_maps_keep_their_bytes() -> Sequence[Replacement]:
 
 def _undone_deletions_are_remembered() -> Sequence[Replacement]:
     def undo_change(self: Rows, key: bytes, before: bytes | None, *, created: bool) -> None:
-        missed = self._read.get(key, b"") is None
+        missed = self._read.get(key) is None
         original(self, key, before, created=created)
         if missed:
             self._drop_read([key])

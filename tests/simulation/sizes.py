@@ -87,8 +87,12 @@ lists."""
 BY_NODE: Final[Table] = {
     "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
     "keyspace.keyspace.COPIED_BYTES_MAX": (4 << 20, 0),
-    "keyspace.keyspace.EVICTED_AT_ONCE": (1024, 1, 3),
-    "keyspace.keyspace.ROWS_AT_ONCE": (256, 1, 3),
+    "keyspace.row_cache.EVICTED_AT_ONCE ABSENT_KEYS_MAX AGED_SHARE": (
+        (1024, 100_000, 16),
+        (1, 100_000, 1),
+        (3, 20, 2),
+    ),
+    "keyspace.keyspace.ROWS_AT_ONCE IDLE_MAPS_MAX": ((256, 32_000), (1, 32_000), (3, 70)),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
     "keyspace.rows.MAP_BYTES": (1000, 1, 5000),

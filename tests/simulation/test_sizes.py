@@ -59,6 +59,10 @@ OF_THE_CONVERSION: Final = sizes.names_in(
 )
 """No simulated node has rows of the first release (`tests/unit/keyspace/test_first_release.py` has them)."""
 
+OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARDS SHARD_SHARE")
+"""The shard of a key differs between processes, so a seed would not repeat its evictions.
+`tests/unit/keyspace/test_row_cache.py` has shards."""
+
 TABLES: Final = {**sizes.BY_SEED, **sizes.WITHOUT_ACCOUNTS, **sizes.BY_NODE}
 VARIED: Final = [name for line in TABLES for name in sizes.names_in(line)]
 SOURCES: Final = {
@@ -87,6 +91,7 @@ def test_each_number_is_varied_or_a_part_of_a_format() -> None:
     known = [
         *fixed,
         *OF_THE_CONVERSION,
+        *OF_THE_SHARDS,
         *sizes.ARGUMENTS,
         *(name for name in VARIED if name.startswith("keyspace.")),
     ]

@@ -14,7 +14,8 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import Observed
 from respraft.engine.packed_effects import PACK_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import EVICTED_AT_ONCE, Keyspace
+from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
@@ -163,11 +164,10 @@ def test_the_node_keeps_its_lua_state_and_what_it_knows_of_scripts(machine: Keys
 
 def test_an_earlier_keyspace_is_freed_in_steps() -> None:
     keyspace = Keyspace(MemoryStateStore())
-    for number in range(5 * EVICTED_AT_ONCE):
-        keyspace.databases[0].get(b"%d" % number)
     records = keyspace.databases[0].records
+    records.replace_many({b"%d" % number: b"" for number in range(5 * EVICTED_AT_ONCE)})
     assert len(list(keyspace.release())) >= 5
-    assert records.weigh_read() == 0
+    assert records.recount() == 0
 
 
 @pytest.mark.parametrize(

@@ -133,15 +133,14 @@ def test_a_large_deleted_collection_is_deleted_as_one_range() -> None:
     assert below.ranges == 1 and not list(below.keys(b"e", b"f"))
 
 
-def test_keys_that_come_and_go_do_not_fill_the_read_cache_but_an_idle_one_stays() -> None:
+def test_keys_that_come_and_go_do_not_fill_the_read_cache() -> None:
     layered, sizes = Layered(), []
     for number in range(100):
         layered.read("EXISTS " + " ".join(f"{number}:{each}" for each in range(200)))
         layered.machine.age_cache()
+        layered.machine.takes_more()
         sizes.append(layered.machine._keyspace.read_bytes)
     assert max(sizes) < 20 * 200 * RECORD_BYTES and layered.machine.evicted_bytes == 0
-    layered.machine.age_cache()
-    assert layered.machine._keyspace.read_bytes == sizes[-1]
 
 
 def test_a_new_collection_is_read_from_memory_until_the_second_flush() -> None:
@@ -306,6 +305,17 @@ def test_at_most_one_write_is_in_flight_and_one_is_buffered() -> None:
     for number in range(20):
         layered.run(f"SET a {number}", f"SET b {number}")
         assert len(layered.thread.tasks) <= 1, "who fills one waits for the one before"
+
+
+def test_changes_are_not_weighed_again_while_they_wait_for_the_store() -> None:
+    layered = Layered(records_max=100)
+    layered.run("SET a 1")
+    layered.machine.begin_flush()
+    layered.run(*[f"SET {number} 1" for number in range(105)])
+    keyspace = layered.machine._keyspace
+    weighed = keyspace.changed_bytes
+    layered.run("SET 0 2")
+    assert keyspace.changed_bytes > weighed, "the overwritten value still counts"
 
 
 def test_a_write_that_fails_is_told_to_the_next_run_and_to_a_flush_and_nothing_older_is_shown() -> None:

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from respraft.keyspace.record import placed
-from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of, undo
-from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
+from respraft.keyspace.rows import Journal, Rows, Tally, end_of, undo
+from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
 from respraft.storage.state_memory import MemoryStateStore
 
 PREFIX = b"p\xff"
@@ -33,6 +33,7 @@ class RowsMachine(RuleBasedStateMachine):
         self.rows = Rows(self.store, PREFIX, self.tally, self.journal, placed=self.placed)
         self.model: dict[bytes, bytes] = {}
         self.committed: dict[bytes, bytes] = {}
+        self.used: set[bytes] = set()
         self.on_way: list[tuple[StoreWrite, WriteBuffer]] = []
 
     def ordered(self, key: bytes) -> bytes:
@@ -149,9 +150,22 @@ class RowsMachine(RuleBasedStateMachine):
             )
             write.done = True
 
+    @rule(rows_max=st.integers(0, 3), keep=st.booleans())
+    def return_written(self, rows_max: int, keep: bool) -> None:
+        self.end_command()
+        self.rows.retire_written()
+        self.rows.return_written(rows_max, keep=keep)
+
     @rule()
-    def drop_written(self) -> None:
-        self.rows.drop_written()
+    def flush(self) -> None:
+        self.hand_over()
+        while self.on_way:
+            self.write()
+
+    @rule(rows_max=st.integers(0, 3))
+    def age(self, rows_max: int) -> None:
+        list(self.rows.age())
+        self.tally.free_dropped(rows_max)
 
     @rule(rows_max=st.integers(0, 3))
     def forget(self, rows_max: int) -> None:
@@ -159,16 +173,20 @@ class RowsMachine(RuleBasedStateMachine):
 
     @invariant()
     def no_row_that_was_read_has_a_recent_change(self) -> None:
-        assert not self.rows._read.keys() & self.rows._recent.rows.keys()
+        assert all(self.rows._read.get(key) is UNKNOWN for key in self.rows._recent.rows)
+
+    @invariant()
+    def memory_has_no_stale_row(self) -> None:
+        for key in self.used:
+            value = self.rows._recent.rows.get(key, self.rows._find_below(key))
+            assert value is UNKNOWN or value == self.model.get(key)
+        self.used.update(self.model)
 
     @invariant()
     def memory_is_counted(self) -> None:
-        assert self.tally.changed_bytes >= self.rows.weigh()
-        read = self.rows._read
-        rows = ROW_OVERHEAD_BYTES * len(read) + sum(
-            len(key) + len(value or b"") for key, value in read.items()
-        )
-        assert self.tally.read_bytes == rows
+        assert self.tally.changed_bytes >= self.rows.weigh() == self.rows.recount()
+        dropped = sum(cache.recount() for cache in self.tally.dropped)
+        assert self.tally.read_bytes == self.rows.weigh_read() + dropped
 
 
 class PlacedRowsMachine(RowsMachine):
@@ -215,8 +233,44 @@ def test_a_row_that_was_missed_during_an_undone_command_is_found_once_it_is_writ
     write = StoreWrite()
     store.write({b"e" + key: value for key, value in rows.hand_over(write).rows.items()})
     write.done = True
-    rows.drop_written()
+    rows.retire_written()
+    rows.return_written(1, keep=False)
     assert rows.get(b"key") == b"value"
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda rows: rows.put(b"b", b"new"), [b"old", b"new"]),
+        (lambda rows: rows.delete(b"b"), [b"old", None]),
+        (lambda rows: rows.drop_range(b"b", b"c"), [b"old", None]),
+        (lambda rows: (rows.drop_range(b"a", b"c"), rows.put_new([b"a", b"b"], [b"1", b"2"])), [b"1", b"2"]),
+    ],
+)
+def test_a_row_that_returns_to_the_cache_hides_no_later_change(
+    change: Callable[[Rows], object], expected: list[bytes | None], is_written: bool
+) -> None:
+    store = MemoryStateStore()
+    rows = Rows(store, b"e", Tally(), [])
+
+    def write() -> None:
+        changes = rows.hand_over(StoreWrite())
+        ranges = [(b"e" + low, b"e" + high) for low, high in changes.ranges]
+        store.write({b"e" + key: value for key, value in changes.rows.items()}, ranges)
+        changes.write.done = True
+
+    rows.replace_many({b"a": b"old", b"b": b"old"})
+    write()
+    change(rows)
+    if is_written:
+        write()
+    for _ in range(2):
+        rows.retire_written()
+        while rows.return_written(1, keep=True):
+            assert [rows.get(b"a"), rows.get(b"b")] == rows.get_many([b"a", b"b"]) == expected
+        write()
+    assert rows.get_many([b"a", b"b"]) == expected
 
 
 def test_a_deleted_row_of_the_store_is_written_as_deleted() -> None:
