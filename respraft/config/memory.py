@@ -9,9 +9,15 @@ from typing import Final
 from respraft.config.schema import MEMORY_BYTES_MIN, OFF, SECTIONS, Config
 from respraft.config.values import GIB, KIB, MIB, ConfigError
 
-SMALL_HOST_BYTES: Final = 2 * GIB
-"""If a quarter of the host is less, a node gets this much, but at most three quarters of the host. It is
-enough for a command over a million elements."""
+SMALL_HOST_BYTES: Final = 3 * GIB
+"""If a quarter of the host is less, a node gets this much, but at most three quarters of the host."""
+
+WORKING_BYTES: Final = 2 * GIB
+"""Enough for a node, and a worker with a command over a million elements. The row cache grows only into the
+memory above it, and by at most half of all memory."""
+
+ROW_CACHE_BYTES: Final = 32 * MIB
+"""The row cache before it shrinks or grows."""
 
 PROCESSES_BYTES: Final = 192 * MIB
 """What an idle node takes, with its watchdog, its fork server and one worker."""
@@ -47,9 +53,10 @@ LOG_BUFFER_SHARE: Final = 32
 LOG_CACHE_SHARE: Final = 128
 """A memtable of the log, and the block cache of the log, take at most these parts of a small memory."""
 
+_ROWS: Final = ("storage", "row_cache_bytes")
 _CACHES: Final = (
     ("storage", "state_write_buffer_bytes"),
-    ("storage", "row_cache_bytes"),
+    _ROWS,
     ("storage", "block_cache_bytes"),
     ("raft", "entry_cache_bytes"),
 )
@@ -123,7 +130,8 @@ def shortage(config: Config, host: int) -> str:
 def fitted(config: Config, host: int) -> Config:
     """Return the configuration with a number for `node.memory_bytes`, and with sizes that fit into it.
 
-    A size that has its default value shrinks. Any other value stays, and the default memory grows by it.
+    A size that has its default value shrinks in a small memory, and the row cache grows in a large one. Any
+    other value stays, and the default memory grows by it.
 
     Raises:
         ConfigError: The configuration names a memory that is too small for the caches that it names.
@@ -152,6 +160,7 @@ def _fitting(config: Config, memory: int) -> dict[tuple[str, str], int]:
     """Return the sizes for keys that have their default values. They agree with the other keys."""
     room = min(memory - PROCESSES_BYTES, FULL_SIZE_BYTES)
     sizes = {key: _default(key) * room // FULL_SIZE_BYTES for key in (*_CACHES, *_BUFFERS, _BURST)}
+    sizes[_ROWS] = ROW_CACHE_BYTES * room // FULL_SIZE_BYTES + _spare(config, memory)
     sizes[_CLIENTS] = min(_default(_CLIENTS), (memory - CODE_BYTES) // CLIENTS_SHARE)
     if is_small(memory):
         in_flight = _explicit(config, ("client", "in_flight_bytes_max"))
@@ -161,6 +170,13 @@ def _fitting(config: Config, memory: int) -> dict[tuple[str, str], int]:
         each = CONNECTION_BYTES if config.client.tls == OFF else TLS_CONNECTION_BYTES
         sizes[_CONNECTIONS] = min(_default(_CONNECTIONS), (memory - IDLE_BYTES) // CONNECTIONS_SHARE // each)
     return sizes
+
+
+def _spare(config: Config, memory: int) -> int:
+    """Return the memory by which the row cache grows."""
+    if config.node.memory_bytes:  # It does not grow by the other caches.
+        memory -= sum(max(0, _value(config, key) - _default(key)) for key in _CACHES if key != _ROWS)
+    return max(0, min(memory - WORKING_BYTES, memory // 2))
 
 
 def _explicit(config: Config, key: tuple[str, str]) -> int:

@@ -90,9 +90,10 @@ class NodeConfig:
 
     memory_bytes: int = limit(0, 0, 1 << 50)
     """Memory for this node and its workers together, at least 256 MiB. A long command that needs more gets
-    the error OOM, and changes nothing. Below 1216 MiB, caches and buffers that have their default sizes
-    shrink, and so do `client.bulk_bytes_max` and `client.max_clients`. 0: a quarter of the host or container.
-    If that is less than 2 GiB: three quarters, up to 2 GiB. Give all nodes the same memory.
+    the error OOM, and changes nothing. Above 2 GiB, the row cache grows. Below 1216 MiB, caches and buffers
+    that have their default sizes shrink, and so do `client.bulk_bytes_max` and `client.max_clients`. 0: a
+    quarter of the host or container. If that is less than 3 GiB: three quarters, up to 3 GiB. Give all nodes
+    the same memory.
     """
 
     watchdog_s: int = limit(20, 0, 24 * 60 * 60)
@@ -594,9 +595,10 @@ class StorageConfig:
     """Memory for changes to the data before they are written to a file. A higher value gives fewer and larger
     files, and a longer start after a crash. The default has room for about 150,000 small keys that change."""
 
-    row_cache_bytes: int = limit(32 * MIB, 64 * KIB, 1024 * GIB)
-    """Memory for the cache of recently read keys and elements. The default has room for 100,000 keys of 100
-    bytes. Raise it if `row_cache_evicted_bytes` of INFO grows quickly and the host has free memory.
+    row_cache_bytes: int = limit(0, 0, 1024 * GIB)
+    """Memory for the cache of keys and elements. A million keys of 100 bytes need 320 MiB. 0: 32 MiB, and
+    what `node.memory_bytes` has above 2 GiB, up to half of it. The cache is too small if
+    `row_cache_evicted_bytes` of INFO grows quickly.
     """
 
     block_cache_bytes: int = limit(36 * MIB, MIB, 1024 * GIB)

@@ -21,11 +21,13 @@ def config_with(node="", storage=""):
     ("host", "nodes", "expected"),
     [
         (64 * GIB, 1, 16 * GIB),
-        (4 * GIB, 1, 2 * GIB),
+        (8 * GIB, 1, 3 * GIB),
+        (2 * GIB, 1, 1536 * MIB),
         (GIB, 1, 768 * MIB),
         (512 * MIB, 1, 384 * MIB),
         (128 * MIB, 1, 256 * MIB),
         (48 * GIB, 3, 4 * GIB),
+        (16 * GIB, 3, 3 * GIB),
         (4 * GIB, 3, GIB),
     ],
 )
@@ -51,9 +53,21 @@ def test_the_lowest_limit_of_the_cgroups_counts(tmp_path, groups, files):
     assert physical > host_bytes(tmp_path) == 512 * MIB
 
 
-def test_a_large_host_changes_no_size():
-    config = config_with()
-    assert fitted(config, 16 * GIB) == replace(config, node=replace(config.node, memory_bytes=4 * GIB))
+@pytest.mark.parametrize(("gib", "grown"), [(2, 0), (3, 1), (4, 2), (16, 8)])
+def test_a_large_memory_grows_the_row_cache_alone(gib, grown):
+    config = config_with(f"memory_bytes = {gib * GIB}")
+    storage = replace(config.storage, row_cache_bytes=32 * MIB + grown * GIB)
+    assert fitted(config, 64 * GIB) == replace(config, storage=storage)
+
+
+def test_a_row_cache_that_is_set_does_not_grow():
+    config = fitted(config_with(storage=f"row_cache_bytes = {32 * MIB}"), 16 * GIB)
+    assert (config.node.memory_bytes, config.storage.row_cache_bytes) == (4 * GIB, 32 * MIB)
+
+
+def test_the_row_cache_leaves_room_for_a_block_cache_that_is_set():
+    config = config_with(f"memory_bytes = {11 * GIB}", f"block_cache_bytes = {8 * GIB + 36 * MIB}")
+    assert fitted(config, 16 * GIB).storage.row_cache_bytes == GIB + 32 * MIB
 
 
 def test_default_sizes_shrink_and_other_values_stay():
