@@ -136,7 +136,7 @@ def fitted(config: Config, host: int) -> Config:
     Raises:
         ConfigError: The configuration names a memory that is too small for the caches that it names.
     """
-    memory = config.node.memory_bytes or default_bytes(host)
+    memory = config.node.memory_bytes or _default_beside_caches(config, host)
     fitting = _fitting(config, memory)
     changes: dict[str, dict[str, int]] = {}
     for (section, name), size in fitting.items():
@@ -175,8 +175,21 @@ def _fitting(config: Config, memory: int) -> dict[tuple[str, str], int]:
 def _spare(config: Config, memory: int) -> int:
     """Return the memory by which the row cache grows."""
     if config.node.memory_bytes:  # It does not grow by the other caches.
-        memory -= sum(max(0, _value(config, key) - _default(key)) for key in _CACHES if key != _ROWS)
+        memory -= _added_caches(config)
     return max(0, min(memory - WORKING_BYTES, memory // 2))
+
+
+def _default_beside_caches(config: Config, host: int) -> int:
+    """Return the default memory before it grows by the caches that are set.
+
+    The row cache grows only as far as these leave a quarter of the host free.
+    """
+    return min(default_bytes(host), max(WORKING_BYTES, host * 3 // 4 - _added_caches(config)))
+
+
+def _added_caches(config: Config) -> int:
+    """Return by how much the caches besides the row cache are set above their defaults."""
+    return sum(max(0, _value(config, key) - _default(key)) for key in _CACHES if key != _ROWS)
 
 
 def _explicit(config: Config, key: tuple[str, str]) -> int:

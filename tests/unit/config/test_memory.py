@@ -70,6 +70,15 @@ def test_the_row_cache_leaves_room_for_a_block_cache_that_is_set():
     assert fitted(config, 16 * GIB).storage.row_cache_bytes == GIB + 32 * MIB
 
 
+@pytest.mark.parametrize(
+    ("host", "block_cache", "memory", "grown"),
+    [(4096, 512, 3072, 512), (4096, 3072, 5120, 0), (16384, 12288, 14336, 0), (65536, 4096, 20480, 8192)],
+)
+def test_the_row_cache_leaves_the_host_to_a_block_cache_that_is_set(host, block_cache, memory, grown):
+    config = fitted(config_with(storage=f"block_cache_bytes = {(36 + block_cache) * MIB}"), host * MIB)
+    assert (config.node.memory_bytes, config.storage.row_cache_bytes) == (memory * MIB, (32 + grown) * MIB)
+
+
 def test_default_sizes_shrink_and_other_values_stay():
     config = fitted(config_with(f"memory_bytes = {256 * MIB}", f"row_cache_bytes = {20 * MIB}"), 16 * GIB)
     assert config.node.memory_bytes == 256 * MIB
