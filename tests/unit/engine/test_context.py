@@ -332,6 +332,7 @@ def test_plain_sets_over_large_values_do_not_read_them(
     session.commit()
     context.set_string(b"b", b"", expire_at=NOON + 9 if others == "others expire" else NO_EXPIRE_TIME)
     session.commit()
+    data.records.drop_cache()
     read: list[bytes | None] = []
     get_many = MemoryStateStore.get_many
 
