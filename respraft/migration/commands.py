@@ -160,7 +160,10 @@ def _fields_last(args: list[bytes], step: int) -> Command:
 
 
 def _xadd(args: list[bytes]) -> Iterator[Command]:
-    """Redis passes IDMP on with the id that it has chosen. A client may not send both."""
+    """Redis passes IDMP on with the id that it has chosen. A client may not send both.
+
+    It passes on a duplicate too, with `*`. That has changed nothing, but a copy that lags would add it.
+    """
     options: dict[bytes, list[bytes]] = {}
     at = 2
     while at < len(args) and (word := args[at].upper()) in _XADD_OPTIONS:
@@ -168,8 +171,10 @@ def _xadd(args: list[bytes]) -> Iterator[Command]:
         end += word in (b"MAXLEN", b"MINID") and args[at + 1 : at + 2] in ([b"="], [b"~"])
         options[word], at = args[at:end], end
     idempotent = options.pop(b"IDMP", None) or options.pop(b"IDMPAUTO", None)
-    if idempotent is None or len(args) < at + 3 or (len(args) - at) % 2 == 0 or args[at] == b"*":
+    if idempotent is None or len(args) < at + 3 or (len(args) - at) % 2 == 0:
         yield [*args]
+        return
+    if args[at] == b"*":
         return
     key, entry_id, fields = args[1], args[at], args[at + 1 :]
     yield [b"XADD", key, *options.pop(b"NOMKSTREAM", []), entry_id, *fields]

@@ -71,3 +71,9 @@ def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
     assert isinstance(keyspace.run(as_bytes(restore)), ReplyError)
     keyspace.run(as_bytes(without_active_times(restore)))
     assert keyspace("XGROUP CREATECONSUMER k group reader") == 0
+
+
+@pytest.mark.parametrize("option", [b"IDMP producer 1", b"MAXLEN 5 IDMPAUTO producer"])
+def test_an_xadd_that_was_a_duplicate_in_the_source_adds_nothing(option):
+    """A copy that lags has forgotten the idempotent id. Its own new id would be above the next ones."""
+    assert list(divided((b"XADD stream %b * field value" % option).split())) == []
