@@ -499,10 +499,15 @@ class RaftConfig:
     read_mode: str = "read-index"
     """How a leader makes sure that it still leads before it answers reads. "read-index": it sends a round of
     heartbeats, which all waiting reads share. "lease": after it has sent a round that a majority answers, it
-    needs no other round for 85 % of an election timeout. This saves time, but relies on the clocks: no node's
+    needs no other round for 85 % of `lease_ms`. This saves time, but relies on the clocks: no node's
     monotonic clock may run more than 15 % faster than another one's, and no clock may stop while others run,
     as in a suspended virtual machine. The leader's setting counts. To change it, restart the nodes one by
     one."""
+
+    lease_ms: int = limit(20, 1, ELECTION_TIMEOUT_MS_MAX)
+    """With `read_mode = "lease"`: how long the voters elect nobody after a heartbeat. A failover waits for
+    this time. It should be several round trips between the nodes, or reads need a round nearly as often as
+    without a lease. The election timeout is its limit."""
 
     append_bytes_max: int = limit(MIB, 1, 256 * MIB)
     """Maximum size of the log entries in one AppendEntries message. A larger entry is sent alone."""

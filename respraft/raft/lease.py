@@ -8,6 +8,9 @@ little shorter than the voters' promises, because clocks run at slightly differe
 be elected during a lease, and the leader's commit index includes everything that was ever confirmed to a
 client. Reads may run at once.
 
+A lease is short (`raft.lease_ms`), so that a failover hardly waits for it. A read that finds no lease starts
+a round as if there were no leases, and that round begins the next lease.
+
 **The assumption.** No node's monotonic clock runs faster than another's by more than `CLOCK_DRIFT_MAX`, and
 no clock stops while others run. This is why leases are optional (`raft.read_mode = "lease"`), and reads use
 rounds by default. Clocks of real hosts differ by less than a thousandth. But the clock of a virtual machine
@@ -23,7 +26,7 @@ have arrived, and again for each heartbeat.
   ended. The only exception is an election that the leader itself asked for (`transfer.py`).
 * A promise stays valid when the voter's process ends. The voter writes its length to disk before it promises
   (`HardState.promise_ms`). A process that starts elects nobody for this time, whatever its own configuration
-  says. So `read_mode` and `election_timeout_ms` can be changed one node at a time.
+  says. So `read_mode` and `lease_ms` can be changed one node at a time.
 
 A lease ends when a leadership transfer begins, for the rest of the term (`transfer.py`).
 
@@ -37,7 +40,7 @@ from respraft.config import RaftConfig
 
 CLOCK_DRIFT_MAX: Final = 0.15
 """How much faster one node's monotonic clock may run than another's. Real clocks differ by less than a
-thousandth. The large reserve costs nothing, because each heartbeat renews the lease."""
+thousandth. The large reserve costs little: a lease is renewed that much more often."""
 
 
 class Lease:
@@ -45,7 +48,8 @@ class Lease:
 
     def __init__(self, config: RaftConfig) -> None:
         """Start without a lease."""
-        self.promise_ms = config.election_timeout_ms if config.read_mode == "lease" else 0
+        wanted_ms = config.lease_ms if config.read_mode == "lease" else 0
+        self.promise_ms = min(wanted_ms, config.election_timeout_ms)
         """How long the voters must promise when this node leads. 0: no leases."""
         self._length_ms = self.promise_ms * (1 - CLOCK_DRIFT_MAX)
         # Number and time of each round without a majority of echoes.

@@ -4,7 +4,7 @@ They control a cluster of cores in which nothing happens by itself.
 
     cluster nodes=3 [learners=4] [empty] [lease] [append_bytes=N] [inflight=N]
                              create nodes at term 1 whose logs contain the configuration;
-                             with `empty`, their logs are empty
+                             with `empty`, their logs are empty; a `lease` has 500 ms
     log N terms=1,2,2 [term=5] [vote=2]
                              restart node N with this log on its disk
     bootstrap N              found a cluster on node N, after `cluster ... empty`
@@ -95,7 +95,7 @@ class RaftScript:
         limits = {"append_bytes": "append_bytes_max", "inflight": "inflight_appends_max"}
         settings: dict[str, Any] = {limits[key]: int(options[key]) for key in limits if key in options}
         if "lease" in arguments:
-            settings["read_mode"] = "lease"
+            settings |= {"read_mode": "lease", "lease_ms": 500}
         config = RaftConfig(**settings)
         learners = [int(each) for each in options.get("learners", "").split(",") if each]
         terms = [] if "empty" in arguments else [1]

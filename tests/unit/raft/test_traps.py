@@ -7,7 +7,7 @@ dissertation.
 import pytest
 
 from respraft.config import RaftConfig
-from respraft.raft.lease import CLOCK_DRIFT_MAX
+from respraft.raft.lease import CLOCK_DRIFT_MAX, Lease
 from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
@@ -20,6 +20,7 @@ from respraft.raft.message import (
     VoteResponse,
 )
 from respraft.raft.ready import HardState, NotLeader, Role
+from respraft.raft.state import SHORT_TIMEOUT_TICKS
 from tests.unit.raft.cluster import WALL_START_MS as WALL
 from tests.unit.raft.cluster import Cluster, Disk, configuration_of, entries_of, first_entry
 
@@ -413,7 +414,7 @@ def test_trap_10_by_default_reads_need_a_round() -> None:
 
 def with_lease(nodes: int = 3) -> Cluster:
     """Return a cluster with leases that node 1 has led for a while."""
-    cluster = Cluster(nodes, config=RaftConfig(read_mode="lease"))
+    cluster = Cluster(nodes, config=RaftConfig(read_mode="lease", lease_ms=500))
     cluster.pass_ticks(ELECTION_TICKS + 1)  # Until no promise of an earlier process is left.
     leader = cluster.leader()
     if leader is None or leader.id != 1:
@@ -447,6 +448,34 @@ def test_trap_10_a_lease_ends_before_any_voters_promise() -> None:
     bound_ms = last_ms - start_ms
     assert held_ms / (1 - CLOCK_DRIFT_MAX) <= bound_ms + 1
     assert held_ms > 300, "the lease must not be much shorter than the promise"
+
+
+def test_a_read_that_finds_no_lease_starts_a_round_that_begins_a_short_one() -> None:
+    cluster = Cluster(3, config=RaftConfig(read_mode="lease"))
+    cluster.elect(1)
+    cluster.pass_ticks(3)
+    assert not reads_at_once(cluster, "first")
+    cluster.settle()
+    assert "first" in cluster[1].reads
+    cluster.time_ms += 16
+    assert reads_at_once(cluster, "within")
+    cluster.time_ms += 1
+    assert not reads_at_once(cluster, "after")
+
+
+def test_a_short_lease_hardly_delays_the_election_after_the_leader_has_ended() -> None:
+    cluster = Cluster(3, config=RaftConfig(read_mode="lease"))
+    cluster.elect(1)
+    cluster[1].crash()
+    for voter in (cluster[2], cluster[3]):
+        assert voter.node.is_bound()
+        voter.node.peer_gone(1)
+    cluster.pass_ticks(2 + 3 * SHORT_TIMEOUT_TICKS)  # The first attempt may split the votes.
+    assert cluster.leader() in (cluster[2], cluster[3])
+
+
+def test_a_lease_is_not_longer_than_the_election_timeout() -> None:
+    assert Lease(RaftConfig(read_mode="lease", lease_ms=5000)).promise_ms == 500
 
 
 def test_trap_10_a_lease_starts_when_its_round_was_sent() -> None:
@@ -494,7 +523,7 @@ def test_trap_10_a_promise_is_on_disk_before_it_is_given() -> None:
 
 @pytest.mark.parametrize("now", [RaftConfig(), RaftConfig(read_mode="lease")])
 def test_trap_10_a_restarted_voter_keeps_its_promise_whatever_its_configuration_says(now: RaftConfig) -> None:
-    cluster = Cluster(3, config=RaftConfig(read_mode="lease", election_timeout_ms=5000))
+    cluster = Cluster(3, config=RaftConfig(read_mode="lease", lease_ms=5000, election_timeout_ms=5000))
     cluster.elect(1)
     cluster.pass_ticks(20)
     voter = cluster[3]
