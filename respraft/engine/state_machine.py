@@ -275,6 +275,10 @@ class KeyspaceMachine:
             self._retired.popleft()
         return self._keyspace.takes_more()
 
+    def has_background_work(self) -> bool:
+        """Tell whether the next calls of `takes_more` have something to do."""
+        return bool(self._retired) or self._keyspace.has_background_work()
+
     def age_cache(self) -> None:
         """Let the row cache forget keys that came and went (`Keyspace.age`). Call this every few seconds."""
         self._keyspace.age()

@@ -254,6 +254,10 @@ class Keyspace:
             self._hand_over()
         return not self._full
 
+    def has_background_work(self) -> bool:
+        """Tell whether the next calls of `takes_more` have something to do."""
+        return bool(self._returning or self._tally.dropped) or self._aging is not None or self._due
+
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""
         value = self._meta.get(key)

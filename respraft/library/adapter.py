@@ -182,6 +182,9 @@ class UserMachine(Machine):
         """Return True: the state machine applies commands at once."""
         return True
 
+    def has_background_work(self) -> bool:
+        return False
+
     def next_expiry(self) -> int | None:
         return None
 

@@ -24,11 +24,16 @@ leader sends a heartbeat at once, because the next turn may be long, too.
 acknowledgements of entries that are committed already. If a pass of the loop brings nothing else, the turn
 ends as soon as the answers are sent (`_answer_peers`).
 
+**Rest.** An idle node would spend most of its processor time on ticks that do nothing. So it leaves them out
+until its next heartbeat or timeout is due (`Replica.idle_ticks`), and counts them when input arrives. Any
+input but heartbeats, their responses and health reports ends the rest.
+
 Event loop, disk, network and clocks are passed to the constructor (`interface.py`), so the simulator runs
 this class under virtual time. All methods are called from one thread.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, NoReturn
 
 from respraft.config import TICK_MS
@@ -46,6 +51,7 @@ from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.group_commit import HOLD_MS
+from respraft.replica.message import HealthReport
 from respraft.replica.replica import Replica
 from respraft.replica.state_machine import Effect
 from respraft.replica.status import Outgoing, ReplicaMessage
@@ -57,6 +63,8 @@ LATE_TICKS: Final = 5
 DRAIN_MS_MAX: Final = 50.0
 """Longest time that a late tick waits for piled-up input from peers. On a busy node every pass of the loop
 brings such input. Without this limit, a busy leader would never tick and would send no heartbeats."""
+REST_TICKS_MAX: Final = 9
+"""An idle node leaves out at most this many ticks in a row. Timeouts of clients can be so much late."""
 DRAIN_PASS_S: Final = 0.001
 """Delay before a late tick checks for more input: long enough for the loop to read its sockets once."""
 
@@ -86,6 +94,7 @@ class Driver:
         deliver: Callable[[Iterable[Answer]], None],
         report: Callable[[Sequence[Effect], bool], None],
         die: Callable[[], NoReturn],
+        rest_ticks_max: int = REST_TICKS_MAX,
     ) -> None:
         """Connect the parts. Input is accepted from now on, and handled after `start`.
 
@@ -100,8 +109,9 @@ class Driver:
             report: Takes the effects of a turn, after its answers. True: earlier effects were missed.
             die: Ends the process. Called while an exception of the replica is handled. The replica may have
                 done half of a step, so its memory must not be used any more. What is on disk is intact.
+            rest_ticks_max: See `REST_TICKS_MAX`.
         """
-        self.now_ms = 0.0  # Monotonic time at the beginning of the current turn.
+        self._now_ms = 0.0
         self._loop = loop
         self._monotonic_s = clocks.monotonic_s
         self._wall_ms = clocks.wall_ms
@@ -125,7 +135,26 @@ class Driver:
         self._next_tick_ms = 0.0
         self._heard_peer = False
         self._drain_begun_ms = 0.0  # 0: no tick is waiting for input from peers.
+        self._rest_ticks_max = rest_ticks_max
+        self._had_work = True  # Since the last tick, there was input that ends a rest.
+        self._resting = False
+        self._rest_ticks = 0  # Ticks of the present rest that are not counted yet.
+        self._rests = 0  # The timer of a rest that has ended early must do nothing.
         self._observe()
+
+    @property
+    def now_ms(self) -> float:
+        """Monotonic time at the beginning of the current turn, or at most a tick ago."""
+        self.catch_up()
+        return self._now_ms
+
+    def catch_up(self) -> None:
+        """During a rest, give the replica the present time, and the ticks that have passed."""
+        if self._resting:
+            self._observe()
+            if self._now_ms >= self._next_tick_ms:
+                passed = 1 + int((self._now_ms - self._next_tick_ms) / TICK_MS)
+                self._pass_ticks(min(self._rest_ticks, passed))
 
     def take_timings(self) -> Timings:
         """Return the timings since the last call."""
@@ -138,7 +167,7 @@ class Driver:
         self._log_writer.start(self._written)
         self._states.start(self)
         self._observe()
-        self._next_tick_ms = self.now_ms + TICK_MS
+        self._next_tick_ms = self._now_ms + TICK_MS
         self._loop.call_later(TICK_MS / 1000, self._tick)
         self.wake()
 
@@ -150,7 +179,9 @@ class Driver:
 
     def wake(self) -> None:
         """Schedule a turn for the end of this pass of the loop. Call it before each input to the replica."""
-        self._whole_turn = True
+        self._whole_turn = self._had_work = True
+        if self._resting:
+            self._end_rest()
         self._wake()
 
     def _wake(self) -> None:
@@ -182,9 +213,10 @@ class Driver:
             Violation: The message breaks the rules of Raft. It has changed nothing. Close the connection.
         """
         kind = type(message)
+        self.catch_up()
         if kind is HeartbeatRequest or kind is HeartbeatResponse or kind is AppendResponse:
             self._wake()
-        else:
+        elif kind is not HealthReport or not self._resting:
             self.wake()
         self._heard_peer = True
         if kind is HeartbeatRequest:
@@ -219,8 +251,8 @@ class Driver:
             self._die()
 
     def _observe(self) -> None:
-        self.now_ms = self._monotonic_s() * 1000
-        self._replica.observe(self.now_ms, self._wall_ms())
+        self._now_ms = self._monotonic_s() * 1000
+        self._replica.observe(self._now_ms, self._wall_ms())
 
     def _next_pass(self) -> None:
         self._scheduled = False
@@ -235,7 +267,7 @@ class Driver:
         # All input of this turn has arrived before this moment. So what holds now, for example a lease, holds
         # for all of it, even if the pass began long ago.
         self._observe()
-        begin_s = self.now_ms / 1000
+        begin_s = self._now_ms / 1000
         try:
             output = self._replica.take_output()
         except Exception:
@@ -280,6 +312,8 @@ class Driver:
             self._die()
         if messages:
             self._send(messages)
+        elif messages is None and self._resting:
+            self._end_rest()
         return messages is not None
 
     def _end_hold(self) -> None:
@@ -339,11 +373,38 @@ class Driver:
             self._loop.call_later(DRAIN_PASS_S, self._tick)
             return
         self._drain_begun_ms = 0.0
+        is_quiet = not self._had_work
         self.wake()
+        self._had_work = False
         try:
             for _ in range(min(TICKS_PER_CALL_MAX, 1 + int(max(late_ms, 0.0) / TICK_MS))):
                 self._replica.tick()
+            self._rest_ticks = min(self._rest_ticks_max, self._replica.idle_ticks()) if is_quiet else 0
         except Exception:
             self._die()
         self._next_tick_ms = max(self._next_tick_ms + TICK_MS, now_ms)
-        self._loop.call_later(max(0.0, self._next_tick_ms - now_ms) / 1000, self._tick)
+        delay_ms = max(0.0, self._next_tick_ms - now_ms)
+        if self._rest_ticks:
+            self._resting = True
+            self._rests += 1
+            delay_ms += self._rest_ticks * TICK_MS
+            self._loop.call_later(delay_ms / 1000, partial(self._tick_after_rest, self._rests))
+        else:
+            self._loop.call_later(delay_ms / 1000, self._tick)
+
+    def _pass_ticks(self, count: int) -> None:
+        self._rest_ticks -= count
+        self._next_tick_ms += count * TICK_MS
+        self._replica.pass_ticks(count)
+
+    def _end_rest(self) -> None:
+        """Tick again, because there is work."""
+        self.catch_up()
+        self._resting = False
+        self._loop.call_later(max(0.0, self._next_tick_ms - self._now_ms) / 1000, self._tick)
+
+    def _tick_after_rest(self, number: int) -> None:
+        if self._resting and number == self._rests:
+            self._pass_ticks(self._rest_ticks)
+            self._resting = False
+            self._tick()

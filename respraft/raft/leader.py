@@ -88,6 +88,19 @@ def tick(state: RaftState) -> None:
     membership.tick(state)
 
 
+def idle_ticks(state: RaftState) -> int:
+    """Return the ticks before the next heartbeat, if the peers that answer have all entries and commits."""
+    if state.transfer is not None or len(state.reads) or not state.quorum.settled:
+        return 0
+    last_index = state.log.last_index
+    for peer in state.peers.values():
+        if not (peer.paused or peer.snapshot) and min(peer.match_index, peer.sent_commit) < last_index:
+            return 0
+    # A heartbeat that is due leaves in this turn.
+    due_ticks = state.heartbeat_tick - state.ticks
+    return (due_ticks if due_ticks > 0 else state.heartbeat_ticks) - 1
+
+
 def on_append_response(state: RaftState, response: AppendResponse) -> None:
     """Handle a peer's answer to an append. Late answers and answers of removed peers change nothing."""
     peer = state.peers.get(response.sender)

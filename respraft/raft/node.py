@@ -64,6 +64,22 @@ class RaftNode(RaftState):
         else:
             election.tick(self)
 
+    def idle_ticks(self) -> int:
+        """Return how many of the next ticks would only count the time, if no input arrives.
+
+        The driver may leave them out, and call `pass_ticks` before the next input or tick.
+        """
+        log = self.log
+        if self.write_in_flight is not None or log.applied_index != log.last_index or self.leader == NOBODY:
+            return 0
+        if self.role is Role.LEADER:
+            return leader.idle_ticks(self)
+        return max(0, self.election_tick - self.ticks - 1)
+
+    def pass_ticks(self, count: int) -> None:
+        """Note that ticks have passed which `idle_ticks` has allowed to leave out."""
+        self.ticks += count
+
     def step(self, message: Message) -> None:
         """Take one message of a peer. The driver has checked that the link belongs to `message.sender`.
 

@@ -50,6 +50,11 @@ class LongReads:
         self._held: dict[int, _Held] = {}  # By the identity of the client.
         self._now_ms = 0.0
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether answers wait for workers, so that each tick needs a turn."""
+        return bool(self._held)
+
     def note(self, group: CommandGroup, replies: Sequence[Reply], now_ms: float) -> None:
         """Hold back the next answer to a group if there are placeholders among these replies of it."""
         for reply in replies:

@@ -30,7 +30,7 @@ from typing import Final, cast
 import msgspec
 
 from respraft.compat import Compat, at_level
-from respraft.config import Config
+from respraft.config import TICK_MS, Config
 from respraft.raft.message import (
     KIND_NORMAL,
     NOBODY,
@@ -117,6 +117,7 @@ class Replica:
         self._effects_missed = False  # Since the last turn.
         self._again = False
         self._ticked = True  # There was a tick since the last turn. The first turn counts as well.
+        self._look_tick = core.ticks - core.ticks % LOOK_TICKS + LOOK_TICKS  # For `_look_at_health`.
         self._ready: Ready | None = None  # Between `take_output` and `finish_turn`.
         self._write_in_flight = 0  # The number of the log write that is running; 0: none.
         self._durable_messages: list[tuple[NodeId, Message]] = []  # To be sent when this write is durable.
@@ -204,7 +205,8 @@ class Replica:
         self._ticked = True
         core = self._core
         core.tick()
-        if core.ticks % LOOK_TICKS == 0:
+        if core.ticks >= self._look_tick:
+            self._look_tick = core.ticks + LOOK_TICKS
             self._look_at_health()
         self.leading.refresh()  # The tick may have ended this node's leadership.
         self.leading.append_time(self._now_ms)
@@ -214,6 +216,32 @@ class Replica:
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
         self.membership.tick(self._now_ms)
+
+    def idle_ticks(self) -> int:
+        """Return how many of the next ticks and their turns have no work, if no input arrives.
+
+        Timeouts of clients are not considered, so the driver must not leave out ticks for long.
+        """
+        has_work = (
+            self._proposer.in_flight_bytes
+            or not self._proposer.session
+            or self.long_reads.is_waiting
+            or self.level_wait.active
+            or self.health.waited_ms
+            or self.wall_offset.is_in_doubt
+            or self._machine.has_background_work()
+        )
+        if has_work:
+            return 0
+        ticks = self._core.idle_ticks()
+        expire_at = self._machine.next_expiry() if ticks and self.leading.active else None
+        if expire_at is None:
+            return ticks
+        return max(0, min(ticks, (expire_at - self._core.clock.now_ms()) // TICK_MS - 1))
+
+    def pass_ticks(self, count: int) -> None:
+        """Note that ticks have passed which `idle_ticks` has allowed to leave out."""
+        self._core.pass_ticks(count)
 
     def submit(self, group: CommandGroup) -> Refusal | None:
         """Accept a client's group. The client has nothing else in flight.

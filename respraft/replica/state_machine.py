@@ -282,6 +282,10 @@ class Machine(Protocol):
         """
         ...
 
+    def has_background_work(self) -> bool:
+        """Return whether `takes_more` has steps of work left, for which an idle node must take turns."""
+        ...
+
     def meta(self, key: bytes) -> bytes | None:
         """Return the newest `meta` value of `key`; None: there is none.
 

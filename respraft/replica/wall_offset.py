@@ -36,6 +36,11 @@ class WallOffset:
         self._told_ms = 0  # The latest log time that `unix_ms` has used.
         core.clock.offset_in_log = self._in_log
 
+    @property
+    def is_in_doubt(self) -> bool:
+        """Whether the offset looks wrong, and the next ticks decide."""
+        return self._wrong_ticks > 0
+
     def tick(self) -> None:
         """Append an entry if this node leads, and the offset is wrong or the last stamp is old."""
         core, applier = self._core, self._applier

@@ -304,7 +304,7 @@ class Server:
 
     @property
     def now_ms(self) -> float:
-        """Monotonic time at the beginning of the driver's turn."""
+        """See `Driver.now_ms`."""
         return self._driver.now_ms
 
     def submit(self, group: CommandGroup) -> Refusal | None:
@@ -344,6 +344,7 @@ class Server:
 
     def next_log_time_ms(self) -> int:
         """Return about the time that a log entry would get now."""
+        self._driver.catch_up()
         return self.replica.next_log_time_ms
 
     def _give(self, answers: Iterable[Answer]) -> None:

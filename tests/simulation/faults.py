@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.config import READ_MODES, TICK_MS, RaftConfig
+from respraft.node.driver import REST_TICKS_MAX
 
 SIZES: Final = (1, 2, 3, 3, 3, 3, 4, 5, 5, 7)
 
@@ -47,6 +48,8 @@ WITHOUT_NEWER: Final[Mapping[str, Any]] = {
     "long_writes": 0.0,
     "long_reads": 0.0,
     "stalls": 0.0,
+    "lease_ms": 10_000,
+    "rest_ticks_max": 0,
 }
 """Switches off the faults that were added later. A seed then gives the same run as before they were added."""
 
@@ -126,6 +129,8 @@ class Faults:
     moves: float  # Share of changes that only change an address.
 
     # Clocks.
+    lease_ms: int  # For `raft`. The election timeout limits it.
+    rest_ticks_max: int  # Ticks that an idle node leaves out.
     drift: float  # Largest error of a node's monotonic clock.
     wall_spread_ms: int  # Largest distance between two wall clocks at the start.
     jumps: float  # A wall clock jumps by up to this distance.
@@ -251,6 +256,8 @@ def _draw_later(later: random.Random, nodes: int) -> dict[str, Any]:
         "worker_failures": later.choice((0.0, 0.1, 0.5)),
         "long_reads": later.choice((0.0, 0.0, 0.1)),
         "stalls": later.choice((0.0, 0.0, 0.0, 0.0, 0.4, 1.0)),
+        "lease_ms": later.choice((2, 20, 10_000)),
+        "rest_ticks_max": later.choice((2, REST_TICKS_MAX)),
     }
 
 

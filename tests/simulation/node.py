@@ -516,6 +516,7 @@ class SimulatedNode:
             deliver=self._deliver,
             report=self.room.report,
             die=_raise_again,
+            rest_ticks_max=self.world.faults.rest_ticks_max,
         )
 
     def _deliver(self, answers: Iterable[Answer]) -> None:

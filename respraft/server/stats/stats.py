@@ -82,6 +82,7 @@ class Stats:
 
     def wall_ms(self) -> int:
         """Return the cluster's Unix time, or that of this node's clock if the node does not know it."""
+        self._node.driver.catch_up()
         replica = self._node.replica
         unix_ms, own_ms = replica.wall_offset.unix_ms(), time.time_ns() // 1_000_000
         if unix_ms is not None:

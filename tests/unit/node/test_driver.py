@@ -8,7 +8,7 @@ import pytest
 
 from respraft.config import TICK_MS, RaftConfig
 from respraft.engine.effects import ALL_EFFECTS
-from respraft.node.driver import DRAIN_MS_MAX, TICKS_PER_CALL_MAX, Driver
+from respraft.node.driver import DRAIN_MS_MAX, REST_TICKS_MAX, TICKS_PER_CALL_MAX, Driver
 from respraft.node.interface import Clocks, EventLoop, Links, LogWriter, States, StatesOwner
 from respraft.raft.message import (
     KIND_NORMAL,
@@ -144,7 +144,7 @@ def die() -> NoReturn:
     raise  # noqa: PLE0704 (called while an exception is handled)
 
 
-def drive(cluster: Cluster, node_id: NodeId) -> tuple[Driver, Machine]:
+def drive(cluster: Cluster, node_id: NodeId, rest_ticks_max: int = REST_TICKS_MAX) -> tuple[Driver, Machine]:
     """Run one node of a formed cluster with a real driver."""
     machine = Machine(cluster.now_ms)
     driver = Driver(
@@ -157,6 +157,7 @@ def drive(cluster: Cluster, node_id: NodeId) -> tuple[Driver, Machine]:
         deliver=machine.deliver,
         report=machine.report,
         die=die,
+        rest_ticks_max=rest_ticks_max,
     )
     driver.start()
     machine.one_pass()
@@ -467,7 +468,7 @@ def test_ticks_that_were_missed_during_a_short_delay_are_made_up() -> None:
 
 def test_trap_10_a_lease_is_checked_after_all_reads_of_the_turn_have_arrived() -> None:
     """The process pauses between the beginning of a pass and the arrival of a read."""
-    cluster = Cluster(3, raft=RaftConfig(read_mode="lease"))
+    cluster = Cluster(3, raft=RaftConfig(read_mode="lease", lease_ms=500))
     cluster.advance(1_000)
     driver, machine = drive(cluster, cluster.leader_id())
     replica = cluster.leader().replica
@@ -494,6 +495,81 @@ def test_trap_10_a_promise_to_the_leader_counts_from_the_arrival_of_the_heartbea
     promise = HeartbeatRequest(leader_id, core.term, 0, 1000, WALL_MS, 500)
     driver.received(leader_id, cluster.nodes[leader_id].incarnation, promise)
     assert core.bound_until_ms == machine.now_ms + 500
+
+
+def idle_cluster(*lines: str) -> Cluster:
+    cluster = Cluster(3)
+    for line in lines:
+        cluster.ask(cluster.leader_id(), line)
+    cluster.advance(1_000)
+    return cluster
+
+
+def times_of(kind: type, machine: Machine, duration_ms: int) -> list[int]:
+    """Let time pass in steps of 1 ms. Return when messages of this kind were sent."""
+    times = []
+    for passed_ms in range(1, duration_ms + 1):
+        machine.events.clear()
+        machine.one_pass(1)
+        if kind.__name__ in machine.events:
+            times.append(passed_ms)
+    return times
+
+
+def test_an_idle_leader_sends_its_heartbeats_in_time_with_a_tenth_of_the_turns() -> None:
+    heartbeats, turns = [], []
+    for rest_ticks_max in (0, REST_TICKS_MAX):
+        cluster = idle_cluster()
+        driver, machine = drive(cluster, cluster.leader_id(), rest_ticks_max)
+        heartbeats.append(times_of(HeartbeatRequest, machine, 400))
+        turns.append(driver.turns)
+    assert heartbeats[0] == heartbeats[1] and len(heartbeats[0]) == 4
+    assert turns[0] > 40 and turns[1] < 8
+
+
+@pytest.mark.parametrize("heard_ms", [35, 98, 121, 204])
+@pytest.mark.parametrize("leader_ends", [False, True])
+def test_an_idle_follower_campaigns_as_early_as_one_that_takes_all_ticks(heard_ms, leader_ends) -> None:
+    campaigns = []
+    for rest_ticks_max in (0, REST_TICKS_MAX):
+        cluster = idle_cluster()
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        driver, machine = drive(cluster, follower.id, rest_ticks_max)
+        times_of(PreVoteRequest, machine, heard_ms)
+        driver.received(leader.id, leader.incarnation, heartbeat(cluster, leader.core.term))
+        times_of(PreVoteRequest, machine, 27)
+        if leader_ends:
+            driver.wake()
+            follower.replica.peer_gone(leader.id)
+        campaigns.append(times_of(PreVoteRequest, machine, 1_000)[0])
+    assert campaigns[0] == campaigns[1]
+
+
+def test_an_idle_leader_lets_a_key_expire_in_time() -> None:
+    entries = []
+    for rest_ticks_max in (0, REST_TICKS_MAX):
+        cluster = idle_cluster("SET k v PX 1255")
+        _, machine = drive(cluster, cluster.leader_id(), rest_ticks_max)
+        entries.append(times_of(AppendRequest, machine, 400)[0])
+    assert entries[0] == entries[1] > 150
+
+
+def test_a_write_ends_the_rest_so_that_all_followers_get_it_within_a_tick() -> None:
+    cluster = idle_cluster()
+    leader = cluster.leader()
+    driver, machine = drive(cluster, leader.id)
+    times_of(AppendRequest, machine, 135)
+    driver.submit(set_by("client"))
+    times_of(AppendRequest, machine, TICK_MS)
+    assert {peer.next_index for peer in leader.core.peers.values()} == {leader.core.last_index + 1}
+
+
+def test_the_time_of_a_resting_node_is_the_present() -> None:
+    cluster = idle_cluster()
+    driver, machine = drive(cluster, cluster.followers()[0].id)
+    for _ in range(20):
+        times_of(AppendRequest, machine, 13)
+        assert machine.now_ms - TICK_MS <= driver.now_ms <= machine.now_ms + 1e-6
 
 
 def test_an_exception_of_the_replica_ends_the_process() -> None:
