@@ -111,6 +111,7 @@ MODULES: Final = (
     "respraft/replica/group_commit.py",
     "respraft/replica/leader.py",
     "respraft/replica/leader_transfer.py",
+    "respraft/replica/lookahead.py",
     "respraft/replica/membership.py",
     "respraft/replica/payload.py",
     "respraft/replica/proposer.py",

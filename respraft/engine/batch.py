@@ -102,7 +102,7 @@ class Calls:
         if type(commands) is Columns and self.definitions[0].keys is FIRST and not self.databases:
             databases[0].prefetch(commands.arguments[0])
             return
-        for database, keys in self._keys_by_database().items():
+        for database, keys in self.keys_by_database().items():
             databases[database].prefetch(keys)
 
     def _is_uniform(self) -> bool:
@@ -112,7 +112,8 @@ class Calls:
             not databases or databases.count(databases[0]) == len(databases)
         )
 
-    def _keys_by_database(self) -> dict[int, list[bytes]]:
+    def keys_by_database(self) -> dict[int, list[bytes]]:
+        """Return the keys of the commands that are in no batch."""
         wanted: dict[int, list[bytes]] = {0: []}
         keys = wanted[0]
         for position, args in enumerate(self.rows()):

@@ -195,6 +195,16 @@ class KeyspaceMachine:
         self._run_load += self._executor.budget.entry_load()
         return outcomes
 
+    def wants_read_ahead(self) -> bool:
+        """Tell whether the store waits for the disk, so that `read_ahead` pays."""
+        return self._store.wants_read_ahead()
+
+    def read_ahead(self, commands: Sequence[list[bytes]], databases: Sequence[int]) -> None:
+        """Let the store read ahead the records of the keys that these commands name."""
+        calls = self._executor.resolver.resolve(commands, databases)
+        for database, keys in calls.keys_by_database().items():
+            self._keyspace.read_ahead(database, keys)
+
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker (`Machine.begin_long`)."""
         self._keyspace.begin_flush()

@@ -47,6 +47,7 @@ from respraft.keyspace.settings import Settings
 from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
+from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
 from respraft.storage.state_batches import Block, Step
 from respraft.storage.state_interface import END, StateStore
 
@@ -257,6 +258,13 @@ class Keyspace:
     def has_background_work(self) -> bool:
         """Tell whether the next calls of `takes_more` have something to do."""
         return bool(self._returning or self._tally.dropped) or self._aging is not None or self._due
+
+    def read_ahead(self, database: int, keys: list[bytes]) -> None:
+        """Tell the store of the records that commands will need, unless they are in memory."""
+        short = [key for key in keys[:KEYS_MAX] if len(key) <= KEY_BYTES_MAX]
+        missing = self.databases[database].records.only_stored(short)
+        if missing:
+            self._store.read_ahead(missing)
 
     def meta(self, key: bytes) -> bytes | None:
         """Return what the last `commit` that named `key` stored under it."""

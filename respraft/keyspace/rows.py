@@ -288,6 +288,12 @@ class Rows:
         found = self._find_many_below(missing, keep=keep)
         return _filled(values, found)
 
+    def only_stored(self, keys: list[bytes]) -> list[bytes]:
+        """Return the store's keys of those rows for which `get` would ask the store. This changes nothing."""
+        recent = self._recent
+        missing = [key for key in keys if key not in recent.rows and self._find_below(key) is UNKNOWN]
+        return [self.prefix + key for key in recent.in_order(missing)]
+
     def put(self, key: bytes, value: bytes | None, *, new: bool = False) -> None:
         """Create or overwrite a row.
 

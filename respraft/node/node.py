@@ -54,6 +54,7 @@ from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.storage.log_head import adopt_log, start_log
+from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.rejoin import check_copy, give_up_copy
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import STATES, StateDirectories
@@ -384,7 +385,7 @@ class ConsensusNode(Generic[M]):
             store.close()
             raise
         store.reclaimer.start()
-        return ThreadedStateStore(store)
+        return ThreadedStateStore(store, ahead=ReadAhead(store.get_many))
 
     def _new_network(self) -> PeerNetwork[ReplicaMessage]:
         return PeerNetwork(

@@ -53,6 +53,7 @@ from respraft.replica.gate import Gate
 from respraft.replica.health import LOOK_TICKS, Health
 from respraft.replica.leader import Leader
 from respraft.replica.long_reads import LongReads
+from respraft.replica.lookahead import Lookahead
 from respraft.replica.membership import Membership
 from respraft.replica.message import (
     AdminRequest,
@@ -169,6 +170,7 @@ class Replica:
         self.long_reads = LongReads(self._read_at_entry)
         self._applier.note_long_reads = self.long_reads.note
         self._reads = self._new_reads()
+        self._lookahead = Lookahead(machine)
         self.health = Health(core=core, client=config.client, linked=self.membership.linked, send=self._send)
         self._resignation = Resignation(core=core, health=self.health, transfer=self.leading.transfer)
 
@@ -255,6 +257,8 @@ class Replica:
         if self.health.refuses_writes and (group.writes or self.health.refuses_reads):
             return Refusal.STALLED
         group.arrived_ms = self._now_ms
+        if self._lookahead.is_on:
+            self._lookahead.note(group)
         if group.writes:
             return self._proposer.submit(group, self._now_ms)
         if group.stale:
@@ -458,6 +462,7 @@ class Replica:
         self.membership.flush(self._now_ms)
         applies = self._machine.takes_more() and not self.snapshots.state_is_wrong and not is_gated
         ready = self._ready = core.take_ready(write_allowed=not self._write_in_flight, apply_allowed=applies)
+        self._lookahead.show(ready.write)
         if ready.write is not None:
             self._write_in_flight = ready.write.number
             self._durable_messages = ready.write.messages

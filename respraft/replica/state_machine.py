@@ -225,6 +225,17 @@ class Machine(Protocol):
         """
         ...
 
+    def wants_read_ahead(self) -> bool:
+        """Return whether to call `read_ahead` now. This is asked once in each turn."""
+        return False
+
+    def read_ahead(self, commands: Sequence[Command], databases: Sequence[int]) -> None:
+        """Note commands that will probably run soon (`lookahead.py`). This changes no result.
+
+        It is not called between `apply` and `commit`. The arguments are as those of `apply`.
+        """
+        return
+
     def begin_long(self, write: LongWrite) -> LongRun:
         """Begin the write of a long entry in a worker. No run is open, and none begins until it has ended.
 

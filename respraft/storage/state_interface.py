@@ -38,6 +38,14 @@ class StateStore(Protocol):
         """Return the values of several keys, in the same order. This costs less than several `get`."""
         ...
 
+    def wants_read_ahead(self) -> bool:
+        """Tell whether `read_ahead` pays now, because reads wait for the disk. Ask once in each turn."""
+        return False
+
+    def read_ahead(self, keys: list[bytes]) -> None:
+        """Note that these keys will be read soon. It changes no result, and does not wait."""
+        return
+
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with low <= key < high, in the order of their keys or in the reverse order.
 

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
+from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
@@ -27,9 +28,13 @@ _Result = TypeVar("_Result")
 class ThreadedStateStore(StateStore):
     """Adds a thread for large changes to another state store."""
 
-    def __init__(self, store: StateStore, thread: Executor | None = None) -> None:
-        """Use `store`, which nobody else uses from now on. None creates a thread."""
+    def __init__(
+        self, store: StateStore, thread: Executor | None = None, ahead: ReadAhead | None = None
+    ) -> None:
+        """Use `store`, which nobody else uses from now on. Without `thread`, one is created."""
         self._store = store
+        self._ahead = ahead
+        self._lookups = 0
         # Not named `_thread`: mypyc would turn that into a keyword of C.
         self._writer = thread or ThreadPoolExecutor(1, thread_name_prefix="respraft-state")
         self._failure: Exception | None = None
@@ -43,10 +48,19 @@ class ThreadedStateStore(StateStore):
         return store.flush_number if isinstance(store, RocksStateStore) else 0
 
     def get(self, key: bytes) -> bytes | None:
+        self._lookups += 1
         return self._store.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        self._lookups += len(keys)
         return self._store.get_many(keys)
+
+    def wants_read_ahead(self) -> bool:
+        return self._ahead is not None and self._ahead.pays(self._lookups)
+
+    def read_ahead(self, keys: list[bytes]) -> None:
+        if self._ahead is not None:
+            self._ahead.begin(keys)
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._store.iterate(low, high, reverse=reverse)
@@ -94,6 +108,8 @@ class ThreadedStateStore(StateStore):
         return self._submit(lambda: self._store.checkpoint(path))
 
     def close(self) -> None:
+        if self._ahead is not None:
+            self._ahead.close()
         try:
             self._submit(lambda: None).result()
         finally:

@@ -17,7 +17,7 @@ class Habits:
     read_bytes_max: int
     gathered: int  # See `Faults`.
     looks: float  # See `Faults`. A node without looks writes its state only when production would.
-    reads: float  # Share of turns after which the node runs reads that no other node runs.
+    reads: float  # Share of turns after which the node runs reads of its own. Above 0, it also reads ahead.
     effects: int  # The kinds that it collects, besides those for its blocked clients.
 
 

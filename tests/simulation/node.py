@@ -42,7 +42,7 @@ from tests.simulation.machine import Batch, WatchedMachine
 from tests.simulation.process import SimulatedClocks, SimulatedDisk, SimulatedLinks, SimulatedLoop
 from tests.simulation.room import Room
 from tests.simulation.stalls import Hangs
-from tests.simulation.state_disk import SimulatedThread, StateDisk
+from tests.simulation.state_disk import AlwaysAhead, SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
 
 
@@ -252,7 +252,9 @@ class SimulatedNode:
         """Return the store that the state machine uses, on top of `state`."""
         if not self.habits.gathered:
             return state
-        return ThreadedStateStore(state, thread=SimulatedThread(self))
+        return ThreadedStateStore(
+            state, SimulatedThread(self), AlwaysAhead(state) if self.habits.reads else None
+        )
 
     def say(self, text: str) -> None:
         """Add to the trace."""

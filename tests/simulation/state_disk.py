@@ -15,6 +15,7 @@ from respraft.raft.message import Index
 from respraft.replica.applier import META_APPLIED, decode_applied
 from respraft.replica.health import STATE
 from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state_batches import HALF_WAY, Step, in_pieces
 from respraft.storage.state_memory import MemoryStateStore
 
@@ -64,6 +65,19 @@ class StateDisk(MemoryStateStore):
     def holds_half(self) -> bool:
         """Whether the state is incomplete, so that the node must not start."""
         return self.get(HALF_WAY) is not None
+
+
+class AlwaysAhead(ReadAhead):
+    """Reads ahead in each turn, without a thread."""
+
+    def __init__(self, disk: StateDisk) -> None:
+        super().__init__(disk.get_many, Executor())
+
+    def pays(self, lookups_total: int) -> bool:
+        return True
+
+    def begin(self, keys: list[bytes]) -> None:
+        self._read(keys)
 
 
 class _Task(Future[Any]):
