@@ -9,6 +9,7 @@ import json
 import os
 import random
 import resource
+import socket
 import statistics
 import subprocess
 import sys
@@ -16,9 +17,11 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
+import hiredis
 import redis
 
 from benchmarks.machine import family_cpu_seconds
@@ -39,10 +42,10 @@ from tests.compat.applications import node_packages
 from tests.integration.cluster import REPOSITORY
 from tests.integration.ports import LOOPBACK
 
-_FILL_KEYS: Final = 500
-"""Keys per MSET of a fill."""
+_FILL_KEYS: Final = 2000
+"""Commands in a pipeline of a fill."""
 _FILL_BYTES: Final = 1 << 20
-"""Bytes of values per MSET, at most."""
+"""Bytes of values in it, at most."""
 _POOL_BYTES: Final = 1 << 20
 _FILL_TIMEOUT_S: Final = 60.0
 
@@ -135,19 +138,33 @@ def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0, start
     """
     pool = random.Random(7).randbytes(_POOL_BYTES + value_bytes)
     at_once = max(1, min(_FILL_KEYS, _FILL_BYTES // max(1, value_bytes)))
-    with redis.Redis(LOOPBACK, port, socket_timeout=_FILL_TIMEOUT_S) as client:
+    with (
+        socket.create_connection((LOOPBACK, port), _FILL_TIMEOUT_S) as connection,
+        connection.makefile("rb") as replies,
+    ):
+        unanswered = 0
         for first in range(start, keys, at_once):
-            batch = {
-                b"key:%012d" % key: _slice(pool, key, value_bytes)
-                for key in range(first, min(first + at_once, keys))
-            }
-            if not fields:
-                client.mset(batch)
-                continue
-            with client.pipeline(transaction=False) as pipeline:
-                for key, value in batch.items():
-                    pipeline.hset(key, mapping=_fields_of(value, fields))
-                pipeline.execute()
+            numbers = range(first, min(first + at_once, keys))
+            requests = _fill_requests(pool, numbers, value_bytes, fields)  # While the server works.
+            _expect_success(replies, unanswered)
+            connection.sendall(requests)
+            unanswered = len(numbers)
+        _expect_success(replies, unanswered)
+
+
+def _fill_requests(pool: bytes, numbers: range, value_bytes: int, fields: int) -> bytes:
+    """Return a pipeline with a SET, or an HSET, for each number."""
+    rows = [(b"key:%012d" % number, _slice(pool, number, value_bytes)) for number in numbers]
+    if not fields:
+        return b"".join([hiredis.pack_command((b"SET", *row)) for row in rows])
+    hashes = [(key, *chain(*_fields_of(value, fields).items())) for key, value in rows]
+    return b"".join([hiredis.pack_command((b"HSET", *each)) for each in hashes])
+
+
+def _expect_success(replies: BinaryIO, count: int) -> None:
+    for _ in range(count):
+        if not (reply := replies.readline()).startswith((b"+", b":")):
+            raise LoadFailed(f"a write of the data was answered {reply!r}")
 
 
 def _fields_of(value: bytes, count: int) -> dict[bytes, bytes]:
