@@ -10,7 +10,6 @@ probe of the state also waits while a flush is under way and none of them change
 A probe that fails counts as ended. A disk that returns errors stops the node at its next real write.
 """
 
-import asyncio
 import contextlib
 import os
 import tempfile
@@ -33,13 +32,11 @@ NAP_S: Final = 0.001
 
 
 class DiskProbes:
-    """Create it on the event loop."""
-
     def __init__(self, health: Health, *, log: Path, state: Path, flush: Callable[[], int]) -> None:
         """Probe nothing before `start`.
 
         Args:
-            health: Is told of the probes, on the event loop.
+            health: Is told of the probes, on their threads.
             log: The directory of the log.
             state: The directory that has a directory for each state.
             flush: Returns the number of the flush of the state that is under way, or 0. Called on a thread.
@@ -47,7 +44,6 @@ class DiskProbes:
         self._health = health
         self._directories = {LOG: log, STATE: state}
         self._flush = flush
-        self._loop = asyncio.get_running_loop()
         self._stopped = threading.Event()
 
     def start(self) -> None:
@@ -62,27 +58,26 @@ class DiskProbes:
         self._stopped.set()
 
     def _run(self, part: str) -> None:
-        with contextlib.suppress(RuntimeError):  # The event loop is closed.
-            while not self._stopped.wait(PAUSE_S):
-                try:
-                    self._probe_until_stopped(part)
-                except OSError:
-                    self._loop.call_soon_threadsafe(self._health.probe_ended, part, 0)
+        while not self._stopped.wait(PAUSE_S):
+            try:
+                self._probe_until_stopped(part)
+            except OSError:
+                self._health.probe_ended(part, 0)
 
     def _probe_until_stopped(self, part: str) -> None:
-        tell, health = self._loop.call_soon_threadsafe, self._health
+        health = self._health
         delays_s: deque[float] = deque(maxlen=SPEED_SAMPLES)
-        tell(health.probe_began, part)
+        health.probe_began(part)
         with tempfile.TemporaryFile(dir=self._directories[part], buffering=0) as file:
             while True:
-                tell(health.probe_ended, part, _probe(file.fileno(), delays_s))
+                health.probe_ended(part, _probe(file.fileno(), delays_s))
                 if part == STATE and self._flush():
-                    tell(health.probe_began, part)
+                    health.probe_began(part)
                     self._wait_for_progress()
-                    tell(health.probe_ended, part, 0)
+                    health.probe_ended(part, 0)
                 if self._stopped.wait(PAUSE_S):
                     return
-                tell(health.probe_began, part)
+                health.probe_began(part)
 
     def _wait_for_progress(self) -> None:
         """Wait until the present flush ends, or a file of the state changes."""

@@ -51,6 +51,7 @@ from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.group_commit import HOLD_MS
+from respraft.replica.health import REPORT_MS
 from respraft.replica.message import HealthReport
 from respraft.replica.replica import Replica
 from respraft.replica.state_machine import Effect
@@ -63,8 +64,8 @@ LATE_TICKS: Final = 5
 DRAIN_MS_MAX: Final = 50.0
 """Longest time that a late tick waits for piled-up input from peers. On a busy node every pass of the loop
 brings such input. Without this limit, a busy leader would never tick and would send no heartbeats."""
-REST_TICKS_MAX: Final = 9
-"""An idle node leaves out at most this many ticks in a row. Timeouts of clients can be so much late."""
+REST_TICKS_MAX: Final = REPORT_MS // TICK_MS - 1
+"""An idle node leaves out at most this many ticks in a row, so that it reports its health in time."""
 DRAIN_PASS_S: Final = 0.001
 """Delay before a late tick checks for more input: long enough for the loop to read its sockets once."""
 
@@ -114,7 +115,7 @@ class Driver:
         self._now_ms = 0.0
         self._loop = loop
         self._monotonic_s = clocks.monotonic_s
-        self._wall_ms = clocks.wall_ms
+        self._wall_ns = clocks.wall_ns
         self._replica = replica
         self._log_writer = log_writer
         self._links = links
@@ -138,6 +139,7 @@ class Driver:
         self._rest_ticks_max = rest_ticks_max
         self._had_work = True  # Since the last tick, there was input that ends a rest.
         self._resting = False
+        self._worked_ms = 0.0  # The last tick after which no rest began.
         self._rest_ticks = 0  # Ticks of the present rest that are not counted yet.
         self._rests = 0  # The timer of a rest that has ended early must do nothing.
         self._observe()
@@ -147,6 +149,11 @@ class Driver:
         """Monotonic time at the beginning of the current turn, or at most a tick ago."""
         self.catch_up()
         return self._now_ms
+
+    @property
+    def idle_ms(self) -> float:
+        """For how long this node has had no work."""
+        return self.now_ms - self._worked_ms if self._resting else 0.0
 
     def catch_up(self) -> None:
         """During a rest, give the replica the present time, and the ticks that have passed."""
@@ -252,7 +259,7 @@ class Driver:
 
     def _observe(self) -> None:
         self._now_ms = self._monotonic_s() * 1000
-        self._replica.observe(self._now_ms, self._wall_ms())
+        self._replica.observe(self._now_ms, self._wall_ns() // 1_000_000)
 
     def _next_pass(self) -> None:
         self._scheduled = False
@@ -390,6 +397,7 @@ class Driver:
             delay_ms += self._rest_ticks * TICK_MS
             self._loop.call_later(delay_ms / 1000, partial(self._tick_after_rest, self._rests))
         else:
+            self._worked_ms = now_ms
             self._loop.call_later(delay_ms / 1000, self._tick)
 
     def _pass_ticks(self, count: int) -> None:

@@ -136,8 +136,8 @@ class Clocks(Protocol):
         """Seconds that never decrease."""
         ...
 
-    def wall_ms(self) -> int:
-        """Unix time in milliseconds. It may jump."""
+    def wall_ns(self) -> int:
+        """Unix time in nanoseconds. It may jump."""
         ...
 
 
@@ -145,10 +145,7 @@ class SystemClocks(Clocks):
     """The clocks of the operating system. Unlike the clock of uvloop, they advance during a turn."""
 
     monotonic_s = staticmethod(time.monotonic)
-
-    @staticmethod
-    def wall_ms() -> int:
-        return time.time_ns() // 1_000_000
+    wall_ns = staticmethod(time.time_ns)
 
 
 class BusReceiver(Protocol):

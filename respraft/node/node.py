@@ -64,6 +64,9 @@ from respraft.storage.state_thread import ThreadedStateStore
 WATCH_S: Final = 0.2
 """How often metrics are collected and changes are logged."""
 
+IDLE_WATCH_S: Final = 1.0
+"""The same for a node that has been idle for so long."""
+
 SILENT_TICKS: Final = 300
 """A follower that has not answered for so long is away, although it is connected."""
 
@@ -115,7 +118,7 @@ class ConsensusNode(Generic[M]):
         self.bus_receiver: BusReceiver | None = None
         """Gets the bus messages of other nodes."""
         self.watch: Callable[[], None] | None = None
-        """Called every `WATCH_S`. It must take the samples of replica and driver, or they are dropped."""
+        """Called by `_watch`. It must take the samples of replica and driver, or they are dropped."""
         self.arithmetic = 0
         """`Identity.arithmetic`. Set it before `listen`."""
         self.flushes_in_time = False
@@ -497,8 +500,13 @@ class ConsensusNode(Generic[M]):
 
     async def _watch(self) -> None:
         """Collect metrics, and log changes of leader and members."""
+        watched_s = 0.0
         while True:
             await asyncio.sleep(WATCH_S)
+            now_s = time.monotonic()
+            if now_s - watched_s < IDLE_WATCH_S <= self.driver.idle_ms / 1000:
+                continue
+            watched_s = now_s
             if self.watch is not None:
                 self.watch()
             else:

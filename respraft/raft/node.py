@@ -74,7 +74,9 @@ class RaftNode(RaftState):
             return 0
         if self.role is Role.LEADER:
             return leader.idle_ticks(self)
-        return max(0, self.election_tick - self.ticks - 1)
+        # Ticks that were left out also count if the whole host was paused meanwhile. That must not be enough
+        # for an election.
+        return max(0, min(self.election_tick - self.ticks - 1, self.election_ticks // 2))
 
     def pass_ticks(self, count: int) -> None:
         """Note that ticks have passed which `idle_ticks` has allowed to leave out."""

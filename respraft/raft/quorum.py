@@ -24,6 +24,9 @@ class Quorum:
         """All voters, sorted. In a joint configuration: those of both groups."""
         self.settled: Final[bool] = configuration is None or configuration.settled
         """Whether no change of the members is in progress."""
+        members = configuration.members if configuration is not None else ()
+        self.incarnations: Final = {member.id: member.incarnation for member in members}
+        """Of all members, also of learners."""
         self._groups: Final[list[tuple[NodeId, ...]]] = [
             configuration.new_voters() if configuration is not None else ()
         ]

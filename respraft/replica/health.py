@@ -108,11 +108,11 @@ class Health:
     # -- Inputs --------------------------------------------------------------------------------------
 
     def probe_began(self, part: str) -> None:
-        """Note that a probe waits for the disk of the LOG or of the STATE."""
+        """Note that a probe waits for the disk of the LOG or of the STATE. Any thread may call this."""
         self._probes[part] = self.now_ms
 
     def probe_ended(self, part: str, took_us: int) -> None:
-        """Note that this probe has ended."""
+        """Note that this probe has ended. Any thread may call this."""
         self._probes.pop(part, None)
         if part == LOG:
             self._speeds_us.append(took_us)

@@ -121,10 +121,10 @@ class Leader:
         Every entry advances the log's time. So nothing is done while entries wait to be applied.
         """
         core = self._core
-        expire_at = self._machine.next_expiry()
-        if expire_at is None or not core.takes_proposals or core.last_index > self._applier.index:
+        if not core.takes_proposals or core.last_index > self._applier.index:
             return
-        if expire_at > core.clock.now_ms():
+        expire_at = self._machine.next_expiry()
+        if expire_at is None or expire_at > core.clock.now_ms():
             return
         # If keys were due at the log's time already, the last entry has reached its limit of expired keys.
         # The next entry can follow at once.

@@ -225,9 +225,9 @@ class Membership:
         if configuration is None:
             self._acquainted.add(sender)
             return True
-        member = configuration.member(sender)
-        if member is not None:
-            return member.incarnation == incarnation
+        known = self._core.quorum.incarnations.get(sender)
+        if known is not None:
+            return known == incarnation
         committed = self._core.configurations.committed
         if committed is not None and sender in committed.removed_ids and sender != self._removed_leader:
             return False
@@ -349,11 +349,12 @@ class Membership:
     def tick(self, now_ms: float) -> None:
         """Check all timeouts."""
         self._reconfigurator.tick(now_ms)
-        self._answers += self._asker.tick(now_ms)
+        if self._asker.asked:
+            self._answers += self._asker.tick(now_ms)
 
     def flush(self, now_ms: float) -> None:
         """Send the leader the changes that clients wait for. Call this once per turn."""
-        if not len(self._asker):
+        if not self._asker.asked:
             return
         core = self._core
         for token, action in self._asker.due(core.leader, core.term, now_ms):
@@ -373,7 +374,7 @@ class Membership:
         Returns:
             Whether this configuration has removed this node.
         """
-        if len(self._asker):
+        if self._asker.asked:
             self._answers += self._asker.applied(self._node_id, index, configuration)
         if configuration is not None and not self.removed and self._node_id in configuration.removed_ids:
             self.expel(f"node id {self._node_id} was removed from this cluster")

@@ -377,6 +377,8 @@ class Proposer:
         if self.gate_is_closed and leader != NOBODY:
             self._gated_ms = now_ms
         given_up, self._given_up = self._given_up, []
+        if not (self._outstanding or self._waiting or self._open.groups):
+            return given_up
         return [*given_up, *self._give_up_outstanding(now_ms), *self._give_up_waiting(now_ms)]
 
     def adopt(self, node_id: NodeId) -> None:

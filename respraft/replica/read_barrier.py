@@ -53,6 +53,11 @@ class ReadBarrier:
         # Confirmed index, when the request was sent, and its reads.
         self._confirmed: deque[tuple[Index, float, list[CommandGroup]]] = deque()
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a request or reads wait for something."""
+        return self._under_way or bool(self._gathering or self._confirmed)
+
     def submit(self, group: CommandGroup) -> None:
         """Let a client's reads wait for the next request."""
         self._gathering.append(group)
@@ -123,6 +128,8 @@ class ReadBarrier:
 
     def tick(self, now_ms: float) -> list[Answer]:
         """Refuse groups that have waited too long."""
+        if not self.is_waiting:
+            return []
         leaderless = self._target[0] == NOBODY
         client = self._client
         patience = client.park_ms if leaderless else client.request_timeout_ms

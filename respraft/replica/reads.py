@@ -121,9 +121,11 @@ class Reads:
     def answer(self, index: Index, now_ms: float) -> list[Answer]:
         """Run the reads whose barrier is at or before `index`, as many as fit into one turn."""
         self._now_ms = now_ms
-        due = self._barrier.due(index, now_ms)
-        stale, self._stale = self._stale, []
-        return [*self._answer_due(due), *self._answer_stale(stale)]
+        answers = self._answer_due(self._barrier.due(index, now_ms))
+        if self._stale:
+            stale, self._stale = self._stale, []
+            answers += self._answer_stale(stale)
+        return answers
 
     def _answer_due(self, due: list[CommandGroup]) -> list[Answer]:
         """Run the reads that were left over, and the new ones."""
@@ -142,8 +144,6 @@ class Reads:
 
     def _answer_stale(self, groups: list[CommandGroup]) -> list[Answer]:
         """Run stale reads at the time of the last applied entry."""
-        if not groups:
-            return []
         self._counters.reads_stale += sum([group.count for group in groups])
         log_time_ms = self._applier.log_time_ms
         replies = self._read(groups, log_time_ms, log_time_ms)

@@ -106,18 +106,16 @@ class Asker:
         self._start_counter = start_counter
         self._park_ms = park_ms
         self._resend_ms = resend_ms
-        self._asked: dict[int, _Asked] = {}
+        self.asked: Final[dict[int, _Asked]] = {}
+        """The actions that wait for their answers."""
         self._number = 0
-
-    def __len__(self) -> int:
-        return len(self._asked)
 
     def ask(self, client: Client, action: Action, now_ms: float, timeout_ms: float) -> Refusal | None:
         """Accept an action. The client gets an `Answer` later, unless a refusal is returned."""
-        if len(self._asked) >= ACTIONS_MAX:
+        if len(self.asked) >= ACTIONS_MAX:
             return Refusal.BUSY
         self._number += 1
-        self._asked[self._number] = _Asked(client, action, now_ms, now_ms + timeout_ms)
+        self.asked[self._number] = _Asked(client, action, now_ms, now_ms + timeout_ms)
         return None
 
     def due(self, leader: NodeId, term: Term, now_ms: float) -> list[tuple[tuple[int, int], Action]]:
@@ -125,7 +123,7 @@ class Asker:
         if leader == NOBODY:
             return []
         due = []
-        for number, asked in self._asked.items():
+        for number, asked in self.asked.items():
             if asked.target != (leader, term):
                 asked.index = 0  # The new leader may not have what the last one has accepted.
             elif asked.index or now_ms - asked.sent_ms < self._resend_ms:
@@ -137,11 +135,11 @@ class Asker:
     def answered(self, sender: NodeId, response: AdminResponse) -> list[Answer]:
         """Take the leader's answer. Return the answer for the client if the action was refused."""
         start_counter, number = response.token
-        asked = self._asked.get(number)
+        asked = self.asked.get(number)
         if asked is None or start_counter != self._start_counter or asked.target != (sender, response.term):
             return []
         if response.code:
-            del self._asked[number]
+            del self.asked[number]
             if response.code == ChangeForgotten.__name__:
                 return [Answer(asked.client, 1, (), Refusal.OUTCOME_UNKNOWN)]
             return [_answer(asked, ChangeDone(NOBODY, response.code, response.text))]
@@ -159,7 +157,7 @@ class Asker:
         if configuration is None:
             return []
         answers = []
-        for number, asked in list(self._asked.items()):
+        for number, asked in list(self.asked.items()):
             change = configuration.change((node_id, self._start_counter, number))
             if change is None and not 0 < asked.index <= index:
                 continue  # The leader has not accepted it yet.
@@ -167,7 +165,7 @@ class Asker:
             followed = change is not None and change != configuration.changes[-1]
             if not followed and not is_fulfilled(configuration, asked.action):
                 continue
-            del self._asked[number]
+            del self.asked[number]
             done = ChangeDone(_added_id(configuration, asked.action) or asked.node_id, "", "")
             answers.append(_answer(asked, _WITHDRAWN if change is not None and change.withdrawn else done))
         return answers
@@ -175,17 +173,18 @@ class Asker:
     def tick(self, now_ms: float) -> list[Answer]:
         """Refuse the actions that have waited too long."""
         answers = []
-        for number, asked in list(self._asked.items()):
+        for number, asked in list(self.asked.items()):
             never_sent = asked.target[0] == NOBODY
             if now_ms >= asked.deadline_ms or (never_sent and now_ms - asked.asked_ms >= self._park_ms):
-                del self._asked[number]
+                del self.asked[number]
                 reason = Refusal.NO_LEADER if never_sent else Refusal.OUTCOME_UNKNOWN
                 answers.append(Answer(asked.client, 1, (), reason))
         return answers
 
     def refuse_all(self, reason: Refusal) -> list[Answer]:
         """Refuse all actions, because this node has no place in the cluster."""
-        asked, self._asked = list(self._asked.values()), {}
+        asked = list(self.asked.values())
+        self.asked.clear()
         return [Answer(each.client, 1, (), reason) for each in asked]
 
 

@@ -213,8 +213,9 @@ class Replica:
         self.leading.refresh()  # The tick may have ended this node's leadership.
         self.leading.append_time(self._now_ms)
         self.wall_offset.tick()
-        self._level_raiser.tick(self._applier.level, self.membership.linked)
-        self.level_wait.tick(self._applier.level, self._applier.index, self.membership.linked)
+        if self._applier.level < self.identity.level or self.level_wait.active:
+            self._level_raiser.tick(self._applier.level, self.membership.linked)
+            self.level_wait.tick(self._applier.level, self._applier.index, self.membership.linked)
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
         self.membership.tick(self._now_ms)
@@ -222,11 +223,13 @@ class Replica:
     def idle_ticks(self) -> int:
         """Return how many of the next ticks and their turns have no work, if no input arrives.
 
-        Timeouts of clients are not considered, so the driver must not leave out ticks for long.
+        Health reports and the timeouts of administrative commands are not considered. So the driver must not
+        leave out ticks for long.
         """
         has_work = (
             self._proposer.in_flight_bytes
             or not self._proposer.session
+            or self._barrier.is_waiting
             or self.long_reads.is_waiting
             or self.level_wait.active
             or self.health.waited_ms

@@ -16,14 +16,19 @@ batches that will be applied.
 """
 
 from collections.abc import Container
-from typing import Self
+from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
 from respraft.raft.message import Index, NodeId
 
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(dict[NodeId, tuple[Index, int, int]]).decode
 
-class Session(msgspec.Struct, array_like=True, gc=False):
+
+@dataclass(slots=True)
+class Session:
     """One node's current session."""
 
     number: Index
@@ -42,14 +47,18 @@ class SessionTable:
         self._by_number = {session.number: session for session in self._by_node.values()}
         self._members = members
 
-    @classmethod
-    def decode(cls, data: bytes) -> Self:
+    @staticmethod
+    def decode(data: bytes) -> "SessionTable":
         """Return the table that `encode` wrote. It has no members: call `retain` next."""
-        return cls(_decode(data))
+        return SessionTable({node_id: Session(*fields) for node_id, fields in _decode(data).items()})
 
     def encode(self) -> bytes:
         """Return the table as it is stored in the state. Every node has the same bytes."""
-        return msgspec.msgpack.encode(dict(sorted(self._by_node.items())))
+        stored = {}
+        for node_id in sorted(self._by_node):
+            session = self._by_node[node_id]
+            stored[node_id] = session.number, session.nonce, session.sequence
+        return _encode(stored)
 
     def copy(self) -> "SessionTable":
         """Return an independent copy."""
@@ -114,6 +123,3 @@ class SessionTable:
     def expected(self, node_id: NodeId, number: Index) -> int:
         """Return the next sequence of a session; 0 if this is not the node's current session."""
         return self._by_number[number].sequence + 1 if self.owns(node_id, number) else 0
-
-
-_decode = msgspec.msgpack.Decoder(dict[NodeId, Session]).decode

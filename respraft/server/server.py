@@ -357,6 +357,8 @@ class Server:
         give(answers)
         clients.answer_late()
         clients.resume_reading()
+        if self.fingerprint_check is not None and self.fingerprint_check.asleep is not None:
+            self.fingerprint_check.wake()
 
     # -- Callbacks of the parts ----------------------------------------------------------------------
 

@@ -66,14 +66,17 @@ def after_append(head: Head, hard_state: HardState, entries: list[Entry], state_
         f"state {state_number} is not newer than {head.state_number}"
     )
     assert hard_state.commit <= last_index, f"commit index {hard_state.commit} is past entry {last_index}"
-    return head._replace(
-        last_index=last_index,
-        last_term=last_term,
-        term=hard_state.term,
-        vote=hard_state.vote,
-        commit=hard_state.commit,
-        promise_ms=hard_state.promise_ms,
-        state_number=state_number or head.state_number,
+    return Head(  # `_replace` takes three times as long.
+        head.first_index,
+        last_index,
+        last_term,
+        hard_state.term,
+        hard_state.vote,
+        hard_state.commit,
+        head.base_term,
+        head.base_time_ms,
+        state_number or head.state_number,
+        hard_state.promise_ms,
     )
 
 

@@ -181,7 +181,7 @@ class SimulatedClocks(Clocks):
     def monotonic_s(self) -> float:
         return self._node.clock.monotonic_s()
 
-    def wall_ms(self) -> int:
+    def wall_ns(self) -> int:
         node = self._node
         node.observed_us = node.world.schedule.now_us
-        return node.clock.wall_ms()
+        return node.clock.wall_ms() * 1_000_000

@@ -84,6 +84,8 @@ class FingerprintCheck(BusReceiver):
         self._disputes: dict[Index, dict[NodeId, int]] = {}
         self._differing: dict[NodeId, float] = {}  # Peers that no majority has judged, and since when.
         self._wrong: set[NodeId] = set()  # Peers that a majority has found wrong.
+        self.asleep: asyncio.Future[None] | None = None
+        """Is set while `run` waits for `wake`."""
         self.undecided = False
         """Voters have different fingerprints, and no majority has the same one."""
 
@@ -91,7 +93,17 @@ class FingerprintCheck(BusReceiver):
         """Report until the task is cancelled."""
         while True:
             await asyncio.sleep(REPORT_S)
+            has_applied = self._node.replica.applied_index != self._reported
             self.tick()
+            if not (has_applied or self._differing):
+                self.asleep = asyncio.get_running_loop().create_future()
+                await self.asleep
+
+    def wake(self) -> None:
+        """Report soon, because entries may have been applied."""
+        asleep, self.asleep = self.asleep, None
+        if asleep is not None and not asleep.done():
+            asleep.set_result(None)
 
     def tick(self) -> None:
         """Send the newest fingerprint, and raise the alarm if it is due."""
@@ -116,6 +128,7 @@ class FingerprintCheck(BusReceiver):
         self._connected.add(peer)
         self._reported = 0
         self._disputes.clear()
+        self.wake()
 
     def link_down(self, peer: NodeId) -> None:
         self._connected.discard(peer)
@@ -136,6 +149,7 @@ class FingerprintCheck(BusReceiver):
         else:
             if sender not in self._wrong and sender in voters_of(self._node):
                 self._differing.setdefault(sender, self._clock_s())
+                self.wake()
             self._dispute(report.index)
         if report.index in self._disputes:
             self._disputes[report.index][sender] = report.value

@@ -219,8 +219,9 @@ class ConnectionRegistry:
 
     def answer_late(self) -> None:
         """Give the answers that wait."""
-        late, self._late = self._late, []
-        give(late)
+        if self._late:
+            late, self._late = self._late, []
+            give(late)
 
     def long_read_ms(self, client: ClientConnection) -> float:
         """Return how long a client has waited for the worker of a long read."""

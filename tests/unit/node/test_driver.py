@@ -92,8 +92,8 @@ class Machine(EventLoop, LogWriter, Links, Clocks):
     def monotonic_s(self) -> float:
         return self.now_ms / 1000
 
-    def wall_ms(self) -> int:
-        return WALL_MS + int(self.now_ms)
+    def wall_ns(self) -> int:
+        return (WALL_MS + int(self.now_ms)) * 1_000_000
 
     def deliver(self, answers: Iterable[Answer]) -> None:
         self.answers += answers
