@@ -20,6 +20,7 @@ from typing import Any, Final
 from setuptools import setup
 
 MODULES: Final = (
+    "respraft/checksum.py",
     "respraft/commands/lists_compiled.py",
     "respraft/commands/stream_ids.py",
     "respraft/commands/strings_compiled.py",

@@ -23,9 +23,10 @@ import struct
 import types
 import typing
 from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
-from zlib import crc32
 
 import msgspec
+
+from respraft.checksum import crc32
 
 HANDSHAKE: Final = 1
 MESSAGE: Final = 2

@@ -19,6 +19,7 @@ TESTS: Final = sorted(
 LAYERS: Final = (
     "version",
     "compat",
+    "checksum",
     "exit_codes",
     "logs",
     "watchdog",
