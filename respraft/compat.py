@@ -151,6 +151,8 @@ class Compat(_NewerRedis):
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
         self.converts_old_rows: Final = level >= 3
         """No state has rows of e3e9476, unless it is marked for their conversion."""
+        self.files_for_large_values: Final = level >= 3
+        """The log has payload files (`storage/log_payloads.py`), and the state has blob files."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -52,7 +52,7 @@ from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
 from respraft.storage.directory import DataDirectory
 from respraft.storage.interface import LogStore
-from respraft.storage.log import open_log
+from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_head import adopt_log, start_log
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.rejoin import check_copy, give_up_copy
@@ -519,6 +519,14 @@ class ConsensusNode(Generic[M]):
             status = self.replica.status()
             self._announcer.log_changes(status, connected)
             self._keep_house(status, connected)
+            self._follow_level()
+
+    def _follow_level(self) -> None:
+        """Allow the formats on disk that the cluster's feature level has."""
+        if self.replica.compat.files_for_large_values:
+            self._store.allow_blob_files()
+            if isinstance(self.log_store, RocksLog):
+                self.log_store.allow_payload_files()
 
 
 def _identity_of(peer: Introduction) -> PeerIdentity:

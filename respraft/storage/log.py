@@ -2,9 +2,10 @@
 
 A write is one atomic batch of records (`log_record.py`). It consists of these steps, in this order:
 
-1. RocksDB writes and syncs its write-ahead log.
-2. The mark (`log_mark.py`) notes that this write is durable.
-3. The fields that readers use change. Then `append` returns, and the node may tell others of the write.
+1. Large payloads are written to a payload file, and synced (`log_payloads.py`).
+2. RocksDB writes and syncs its write-ahead log.
+3. The mark (`log_mark.py`) notes that this write is durable.
+4. The fields that readers use change. Then `append` returns, and the node may tell others of the write.
 
 Removed entries are deleted as a range in such a batch. A compaction frees their disk space later
 (`log_space.py`).
@@ -16,7 +17,7 @@ Removed entries are deleted as a range in such a batch. A compaction frees their
    `tolerate_corrupted_tail_records`: unreadable records are an error, except at the end. (The default mode
    silently drops synced writes behind a flipped bit. This mode does so for some bits, too.)
 3. Compare the write counter with the mark: a log that ends before the mark has lost writes.
-4. Read every entry: its checksum, index and term, and whether it follows the previous entry.
+4. Read every entry: its checksums, index and term, and whether it follows the previous entry.
 5. Open the database for writing, and store the identity with a higher start counter.
 
 A log without a mark is refused as well. A directory that lacks one file may lack others, for example after an
@@ -41,6 +42,7 @@ from respraft.storage.log_check import check_log, is_new, refusal_of
 from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_mark import Mark
 from respraft.storage.log_options import log_options
+from respraft.storage.log_payloads import PAYLOAD_BYTES_MIN, PayloadFiles, read_payload
 from respraft.storage.log_record import Found, RecordDamaged
 from respraft.storage.log_space import LogSpace
 from respraft.storage.rocksdb import open_database
@@ -81,6 +83,9 @@ class RocksLog(LogStore):
         self._failure: str | None = None
         self._closed = False
         self._space = LogSpace(database, found.head)
+        self._payloads = PayloadFiles(directory.raft, found.places)
+        self._has_files = found.has_files
+        self._filed_bytes_min = PAYLOAD_BYTES_MIN if found.has_files else sys.maxsize
         self._fsync_count = 0
         self._fsync_ns_total = 0
         self._fsync_ns_max = 0
@@ -88,6 +93,10 @@ class RocksLog(LogStore):
         self._write_began_ns = 0  # 0: no write is under way.
         self._write_ended_ns = 0
         self._written_bytes = 0
+
+    def allow_payload_files(self, bytes_min: int = PAYLOAD_BYTES_MIN) -> None:
+        """Write large payloads to files of their own, which 0.2.0 cannot read. Any thread may call this."""
+        self._filed_bytes_min = bytes_min
 
     # Writing: on one thread
 
@@ -112,10 +121,7 @@ class RocksLog(LogStore):
                 crc = self._hide_from(entries[0].index)
                 for index in range(after.last_index + 1, head.last_index + 1):
                     batch.delete(log_record.entry_key(index))
-            for entry in entries:
-                record, crc = log_record.encode_entry(entry, crc)
-                batch.put(log_record.entry_key(entry.index), record)
-                size += len(record)
+            crc, size = self._put(batch, entries, crc)
         batch.put(log_record.KEY_HEAD, log_record.encode_head(after))
         self._write(batch)
         self._last_crc = crc
@@ -124,6 +130,8 @@ class RocksLog(LogStore):
         self._space.appended(after.last_index, size)
         if after.first_index != head.first_index:
             self._space.removed(after)
+            self._payloads.drop_before(after.first_index)
+        self._payloads.delete_unused()
 
     def install(self, hard_state: HardState, point: SnapshotPoint, state_number: int) -> None:
         self._check_usable()
@@ -139,6 +147,8 @@ class RocksLog(LogStore):
         self._last_crc = 0
         self._head = after
         self._space.removed(after)
+        self._payloads.drop_from(0)
+        self._payloads.delete_unused()
 
     def replace_payload(self, index: Index, payload: bytes) -> None:
         """Give an entry another payload, even a committed one, in one atomic write. No node may be running.
@@ -150,17 +160,16 @@ class RocksLog(LogStore):
         entries[0] = msgspec.structs.replace(entries[0], payload=payload)
         crc = self._hide_from(index)
         batch = WriteBatch(raw_mode=True)
-        for entry in entries:
-            record, crc = log_record.encode_entry(entry, crc)
-            batch.put(log_record.entry_key(entry.index), record)
+        crc, _ = self._put(batch, entries, crc)
         batch.put(log_record.KEY_HEAD, log_record.encode_head(head))
         self._write(batch)
         self._last_crc, self._head = crc, head
+        self._payloads.delete_unused()
 
     def set_identity(self, identity: NodeIdentity) -> None:
         self._check_usable()
         batch = WriteBatch(raw_mode=True)
-        batch.put(log_record.KEY_IDENTITY, log_record.encode_identity(identity))
+        batch.put(log_record.KEY_IDENTITY, log_record.encode_identity(identity, has_files=self._has_files))
         batch.put(log_record.KEY_HEAD, log_record.encode_head(self._head))
         self._write(batch)
         self._identity = identity
@@ -177,9 +186,27 @@ class RocksLog(LogStore):
             self._fail(f"cannot sync {self._directory.mark}: {error}", error)
         if self._head.first_index > 1:
             self._space.removed(self._head)  # The previous process may have ended before it did this.
+        self._payloads.delete_unused()
+
+    def _put(self, batch: WriteBatch, entries: list[Entry], crc: int) -> tuple[int, int]:
+        """Add records behind one with the checksum `crc`. Return the last checksum, and their size."""
+        size = 0
+        for entry in entries:
+            if len(entry.payload) >= self._filed_bytes_min:
+                if not self._has_files:
+                    self._has_files = True
+                    identity = log_record.encode_identity(self._identity, has_files=True)
+                    batch.put(log_record.KEY_IDENTITY, identity)
+                record, crc = log_record.encode_entry(entry, crc, self._payloads.add(entry))
+                self._written_bytes += len(entry.payload)
+            else:
+                record, crc = log_record.encode_entry(entry, crc)
+            batch.put(log_record.entry_key(entry.index), record)
+            size += len(record)
+        return crc, size
 
     def _point(self, index: Index) -> SnapshotPoint:
-        entry = self.entries(index, index + 1, 0)[0]
+        entry = self._entries(index, index + 1, 0, whole=False)[0]
         return SnapshotPoint(index, entry.term, entry.time_ms)
 
     def _hide_from(self, index: Index) -> int:
@@ -194,6 +221,7 @@ class RocksLog(LogStore):
                 self._fail(f"cannot read entry {index - 1} in {self._directory.raft}: {error}", error)
             crc = log_record.record_crc(record)
         self._head = head._replace(last_index=index - 1, last_term=term)
+        self._payloads.drop_from(index)
         return crc
 
     def _write(self, batch: WriteBatch) -> None:
@@ -202,6 +230,7 @@ class RocksLog(LogStore):
         batch.put(log_record.KEY_COUNTER, log_record.encode_counter(counter))
         begin_ns = self._write_began_ns = time.perf_counter_ns()
         try:
+            self._payloads.sync()
             # Two calls, because rocksdict releases the GIL only in the second one. With a synced
             # `write`, the event loop would wait for the disk. A crash between the calls does no harm: nobody
             # was told of this write.
@@ -244,27 +273,35 @@ class RocksLog(LogStore):
             return head.last_term
         if index == head.first_index - 1:
             return head.base_term
-        return self.entries(index, index + 1, 0)[0].term
+        return self._entries(index, index + 1, 0, whole=False)[0].term
 
     def entries(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:
+        return self._entries(low, high, bytes_max, whole=True)
+
+    def _entries(self, low: Index, high: Index, bytes_max: int, *, whole: bool) -> list[Entry]:
+        """Without `whole`, the payloads that are in payload files stay empty."""
         self._check_usable()
         head = self._head
         assert head.first_index <= low < high <= head.last_index + 1, (
             f"entries {low} to {high - 1} are not in the log"
         )
         try:
-            return self._read(low, high, bytes_max)
+            return self._read(low, high, bytes_max, whole=whole)
         except Exception as error:
             self._fail(f"cannot read the entries from {low} on in {self._directory.raft}: {error}", error)
 
-    def _read(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:
+    def _read(self, low: Index, high: Index, bytes_max: int, *, whole: bool) -> list[Entry]:
         found: list[Entry] = []
         size, index = 0, low
         for record in self._database.values(from_key=log_record.entry_key(low)):
             entry = log_record.decode_entry(record, index)
-            size += len(entry.payload)
+            place = log_record.place_of(record)
+            size += len(entry.payload) if place is None else place.size
             if found and size > bytes_max:
                 return found
+            if place is not None and whole:
+                payload = read_payload(self._directory.raft, index, place)
+                entry = msgspec.structs.replace(entry, payload=payload)
             found.append(entry)
             index += 1
             if index == high:
@@ -290,7 +327,7 @@ class RocksLog(LogStore):
             idle_ns=now_ns - self._write_ended_ns,
         )
         return LogStatus(
-            size_bytes=size_bytes,
+            size_bytes=size_bytes + self._payloads.size_bytes,
             fsync_count=self._fsync_count,
             fsync_us_total=self._fsync_ns_total // 1000,
             fsync_us_max=self._fsync_ns_max // 1000,
@@ -307,6 +344,7 @@ class RocksLog(LogStore):
         # RocksDB tries to flush, which it need not. After a failed write it may raise that error again.
         with contextlib.suppress(Exception) if self._failure or cancelled else contextlib.nullcontext():
             self._database.close()
+        self._payloads.close()
         self._mark.close()
         self._directory.close()
 

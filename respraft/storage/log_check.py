@@ -17,6 +17,7 @@ from respraft.storage.interface import LogDamaged, StorageFailed, WrongDirectory
 from respraft.storage.log_head import Head
 from respraft.storage.log_mark import MarkUnreadable, read_mark
 from respraft.storage.log_options import log_options
+from respraft.storage.log_payloads import PayloadDamaged, read_payload
 from respraft.storage.log_record import Found, RecordDamaged, UnknownFormat
 from respraft.storage.rocksdb import find_recycled_record, open_database
 
@@ -114,7 +115,12 @@ def _check_content(directory: DataDirectory, database: Rdict, marked: int) -> tu
                 f"{marked - found.counter} writes are lost",
                 _newest_log_file(directory.raft),
             )
-        return found, log_record.check_entries(found.head, _records(database, found.head))
+        last_crc, places = log_record.check_entries(found.head, _records(database, found.head))
+        for index, place in places:
+            read_payload(directory.raft, index, place)
+        return found._replace(places=tuple(places)), last_crc
+    except PayloadDamaged as damage:
+        raise _log_damaged(directory, str(damage), damage.file) from damage
     except RecordDamaged as damage:
         _get(database, damage.key)  # If RocksDB cannot read the record either, its own error says more.
         raise _log_damaged(directory, str(damage), _file_of(directory, database, damage.key)) from damage
@@ -134,7 +140,9 @@ def _find(database: Rdict) -> Found:
     if head is None or counter is None or identity is None:
         raise RecordDamaged("the head, the write counter or the identity is missing", key=log_record.KEY_HEAD)
     return Found(
-        log_record.decode_head(head), log_record.decode_counter(counter), log_record.decode_identity(identity)
+        log_record.decode_head(head),
+        log_record.decode_counter(counter),
+        *log_record.decode_identity(identity),
     )
 
 

@@ -3,10 +3,14 @@
 The files of RocksDB's last level divide the keys into *regions*. A compaction rewrites whole regions, and all
 files of the first levels besides. That is its *cost*. It is worth it if the dead rows (`dead_rows.py`) are a
 certain part of the cost. So the work follows what is deleted, however much stays.
+
+Garbage in blob files (`state_blobs.py`) is weighed in the same way. But RocksDB can only empty the oldest
+files, so the cost includes the live values of all files that are older than the garbage.
 """
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 from respraft.storage.dead_rows import Span
@@ -17,6 +21,9 @@ IN_THE_WAY_BYTES: Final = 1 << 10
 DEAD_BYTES_MIN: Final = 256 << 10
 """Less is never worth a compaction."""
 
+MOVED_BYTES_MAX: Final = 512 << 20
+"""Blob files that one compaction empties, unless it has to rewrite more of table files."""
+
 
 class TableFile(NamedTuple):
     """A file of RocksDB, with the rows low <= key <= high."""
@@ -25,6 +32,18 @@ class TableFile(NamedTuple):
     low: bytes
     high: bytes
     size: int
+    number: int = 0
+
+
+class BlobFile(NamedTuple):
+    """A blob file of RocksDB."""
+
+    number: int
+    size: int
+    """Of all its values, with the garbage."""
+    garbage: int
+    tables: tuple[int, ...]
+    """The numbers of the table files that refer to this blob file, and to no older one."""
 
 
 class Plan(NamedTuple):
@@ -35,6 +54,8 @@ class Plan(NamedTuple):
     rest: list[Span]
     cost: float
     """About how many bytes are read."""
+    blob_share: float = 0
+    """The share of the blob files that they empty, from the oldest one on."""
 
 
 def weight(spans: Iterable[Span]) -> float:
@@ -90,6 +111,43 @@ class Regions:
 
     def _touched(self, low: bytes, high: bytes) -> range:
         return range(bisect_right(self._starts, low) - 1, bisect_right(self._starts, high))
+
+
+def plan_for_blobs(
+    blobs: Sequence[BlobFile], files: Sequence[TableFile], cost_per_byte: int, room: int
+) -> Plan | None:
+    """Return the next compaction for the garbage that is worth its cost; None: there is none.
+
+    Args:
+        blobs: All blob files, the oldest first.
+        files: All table files.
+        cost_per_byte: How many bytes may be rewritten for a byte of garbage.
+        room: The disk space that the compaction may use.
+    """
+    gains = list(accumulate([each.garbage * (cost_per_byte + 1) - each.size for each in blobs], initial=0))
+    worthwhile = blobs[: gains.index(max(gains))]
+    garbage = sum(each.garbage for each in worthwhile)
+    if garbage < DEAD_BYTES_MIN or not files:
+        return None
+    _, tables = _referring(worthwhile, files)
+    if tables > max(gains):
+        return None
+    room -= min(tables, 2 * MOVED_BYTES_MAX)  # The table files are rewritten in jobs.
+    if blobs[0].size - blobs[0].garbage > room:
+        return None
+    sizes = list(accumulate([each.size for each in worthwhile]))
+    count = max(1, bisect_right(sizes, min(room, max(MOVED_BYTES_MAX, tables))))
+    span, _ = _referring(blobs[:count], files)
+    cost = tables + sizes[-1] - garbage
+    return Plan([span], [], cost, min(1.0, (count + 0.5) / len(blobs)))  # RocksDB rounds down.
+
+
+def _referring(oldest: Sequence[BlobFile], files: Sequence[TableFile]) -> tuple[Span, int]:
+    """Return the range with all references to the oldest blob files, and the size of its table files."""
+    numbers = {number for each in oldest for number in each.tables}
+    found = [file for file in files if file.number in numbers] or files  # A compaction may have just ended.
+    low, high = min(file.low for file in found), max(file.high for file in found)
+    return Span(low, high, 0), sum(file.size for file in files if file.low <= high and low <= file.high)
 
 
 def _joined(first: Span | None, second: Span) -> Span:

@@ -5,6 +5,9 @@ RocksDB compacts only when enough new files have gathered. An idle node would ke
     a change ──> `Survey`, `weigh_ranges` ──> `note` ──> the file `DEAD_ROWS_FILE`
                                                  └──> on the thread: `Regions.plan`, then the compactions
 
+These compactions turn dead rows with large values into garbage in blob files (`state_blobs.py`). A further
+compaction frees the garbage (`plan_for_blobs`).
+
 The file lets a node continue after a restart, and travels with a snapshot. It is not synced, because only
 disk space depends on it. A state without it is compacted once if it has any deletion.
 
@@ -20,7 +23,7 @@ import math
 import shutil
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
 from typing import Any, Final, cast
@@ -30,9 +33,10 @@ import msgspec
 from rocksdict import Rdict, ReadOptions, WriteOptions
 
 from respraft.storage.dead_rows import ROW_BYTES, Sample, Span, spans_of
-from respraft.storage.reclaim_plan import Plan, Regions, TableFile, weight
+from respraft.storage.reclaim_plan import DEAD_BYTES_MIN, Plan, Regions, TableFile, plan_for_blobs, weight
 from respraft.storage.rocksdb import compact
 from respraft.storage.state_batches import PUTS_AT_ONCE, give_way
+from respraft.storage.state_blobs import blob_bytes, blob_files, garbage_bytes, moving_options
 from respraft.storage.state_interface import END
 
 DEAD_ROWS_FILE: Final = "dead-rows"
@@ -53,6 +57,11 @@ REST: Final = 19
 REST_S_MIN: Final = 10.0
 REST_S_MAX: Final = 30.0
 """After a compaction, a busy node rests for this multiple of its duration, within these limits."""
+
+GARBAGE_SHARE: Final = 3
+GARBAGE_BYTES_MIN: Final = 256 << 20
+"""With this part of the blob files as garbage, and at least so many bytes, a node does not rest from it.
+Nothing else limits the garbage."""
 
 LOOK_S: Final = 0.5
 """How often the thread looks for work."""
@@ -91,6 +100,7 @@ class Reclaimer:
         self._saving = threading.Lock()
         self._waiting = self._load()
         self._compacting: list[Span] = []
+        self._garbage = garbage_bytes(database)
         self._grown_s = time.monotonic()
         self._rested_s = -math.inf
         self._spare_s = self._grown_s - SPARE_EVERY_S * SPARE_IN_A_ROW  # Each spare compaction adds its time.
@@ -121,8 +131,8 @@ class Reclaimer:
 
     @property
     def dead_bytes(self) -> int:
-        """About how large the dead rows are, before compression."""
-        return int(sum(span.size for span in self._spans()))
+        """About how large the dead rows are, before compression, and the garbage in blob files."""
+        return int(sum(span.size for span in self._spans())) + self._garbage
 
     def weigh_ranges(self, ranges: Iterable[tuple[bytes, bytes]]) -> list[Span]:
         """Return the rows of ranges that are about to be deleted."""
@@ -140,8 +150,7 @@ class Reclaimer:
                     give_way()
             found = size - before
             if place.valid() or _has_given_up(place):
-                touched = [file.size for file in self._files() if file.low < high and low <= file.high]
-                found = max(found, sum(touched))
+                found = max(found, self._size_with_blobs(low, high))
             if found:
                 spans.append(Span(low, high, found))
         return spans
@@ -168,10 +177,19 @@ class Reclaimer:
 
     def reclaim(self, now_s: float) -> bool:
         """Make the compactions that are due at a monotonic time. Return whether there were any."""
+        begin_s = time.monotonic()
+        is_rested = now_s >= self._rested_s or self._is_idle
+        has_compacted = is_rested and self._drop_dead_rows(now_s)
+        has_moved = not self._stopped.is_set() and self._free_garbage(now_s, is_rested=is_rested)
+        if is_rested and (has_compacted or has_moved):
+            took_s = time.monotonic() - begin_s
+            self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
+        return has_compacted or has_moved
+
+    def _drop_dead_rows(self, now_s: float) -> bool:
         plan = self._take_plan(now_s)
         if plan is None:
             return False
-        begin_s = time.monotonic()
         try:
             for span in plan.ranges:
                 compaction = self._begin(span.low, span.high)
@@ -185,8 +203,31 @@ class Reclaimer:
             with self._lock:
                 self._waiting, self._compacting = self._waiting + self._compacting, []
         self._save()
-        took_s = time.monotonic() - begin_s
-        self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
+        return True
+
+    def _free_garbage(self, now_s: float, *, is_rested: bool) -> bool:
+        database = self._database
+        self._garbage = garbage = garbage_bytes(database)
+        if garbage < DEAD_BYTES_MIN:
+            return False
+        if not is_rested and garbage < max(GARBAGE_BYTES_MIN, blob_bytes(database) // GARBAGE_SHARE):
+            return False
+        blobs, files = blob_files(database), self._files()
+        if _is_behind(files):
+            return False
+        room = shutil.disk_usage(self._path).free - FREE_BYTES_MIN
+        plan = self._choose(now_s, lambda cost_per_byte: plan_for_blobs(blobs, files, cost_per_byte, room))
+        if plan is None:
+            return False
+        try:
+            database.set_options(moving_options(plan.blob_share))
+            compaction = self._begin(plan.ranges[0].low, plan.ranges[0].high)
+            if compaction is not None:
+                compaction.result()
+        finally:
+            if not self._stopped.is_set():
+                database.set_options(moving_options(0))
+        self._garbage = garbage_bytes(database)
         return True
 
     def _spans(self) -> list[Span]:
@@ -208,23 +249,32 @@ class Reclaimer:
                 wait_s = REST_S_MAX
 
     def _take_plan(self, now_s: float) -> Plan | None:
-        settled = now_s >= self._grown_s + SETTLED_S
-        if not self._waiting or (now_s < self._rested_s and not self._is_idle):
+        if not self._waiting:
             return None
         files, free = self._files(), shutil.disk_usage(self._path).free
-        if sum(file.level == 0 for file in files) >= FLUSHED_FILES_MAX:
+        if _is_behind(files):
             return None
-        regions = Regions(files)
+        regions, in_blobs = Regions(files), blob_bytes(self._database)
+
+        def plan_for(cost_per_byte: int) -> Plan | None:
+            plan = regions.plan(self._waiting, cost_per_byte)
+            return None if plan is None or free < FREE_BYTES_MIN + _space_needed(plan, in_blobs) else plan
+
         with self._lock:
-            plan = regions.plan(self._waiting, IDLE_COST_PER_BYTE if self._is_idle else COST_PER_BYTE)
-            spare_s = self._spare_s
-            if plan is None and settled and now_s >= spare_s + SPARE_EVERY_S:
-                plan = regions.plan(self._waiting, SPARE_COST_PER_BYTE)
-                plan = plan if plan is not None and plan.cost <= SPARE_COST_MAX else None
-                spare_s = max(spare_s, now_s - SPARE_EVERY_S * SPARE_IN_A_ROW) + SPARE_EVERY_S
-            if plan is None or free < FREE_BYTES_MIN + _space_needed(plan):
-                return None
-            self._waiting, self._compacting, self._spare_s = plan.rest, plan.ranges, spare_s
+            plan = self._choose(now_s, plan_for)
+            if plan is not None:
+                self._waiting, self._compacting = plan.rest, plan.ranges
+        return plan
+
+    def _choose(self, now_s: float, plan_for: Callable[[int], Plan | None]) -> Plan | None:
+        """Return the plan for the cost per byte that is allowed now. The caller carries it out."""
+        plan = plan_for(IDLE_COST_PER_BYTE if self._is_idle else COST_PER_BYTE)
+        if plan is not None or now_s < max(self._grown_s + SETTLED_S, self._spare_s + SPARE_EVERY_S):
+            return plan
+        plan = plan_for(SPARE_COST_PER_BYTE)
+        if plan is None or plan.cost > SPARE_COST_MAX:
+            return None
+        self._spare_s = max(self._spare_s, now_s - SPARE_EVERY_S * SPARE_IN_A_ROW) + SPARE_EVERY_S
         return plan
 
     def _begin(self, low: bytes, high: bytes) -> Future[None] | None:
@@ -249,18 +299,29 @@ class Reclaimer:
 
     def _files(self) -> list[TableFile]:
         return [
-            TableFile(file["level"], file["start_key"] or b"", file["end_key"] or b"", file["size"])
+            TableFile(
+                file["level"],
+                file["start_key"] or b"",
+                file["end_key"] or b"",
+                file["size"],
+                int(file["name"].lstrip("/").removesuffix(".sst")),
+            )
             for file in self._database.live_files()
         ]
+
+    def _size_with_blobs(self, low: bytes, high: bytes) -> int:
+        """Return the size of the table files that a range touches, with an equal share of the blob files."""
+        files = self._files()
+        touched = sum(file.size for file in files if file.low < high and low <= file.high)
+        return touched + touched * blob_bytes(self._database) // max(1, sum(file.size for file in files))
 
     def _load(self) -> list[Span]:
         with contextlib.suppress(OSError, msgspec.DecodeError):
             content = (self._path / DEAD_ROWS_FILE).read_bytes()
             if content == _sealed(content[4:]):
                 return msgspec.msgpack.decode(content[4:], type=list[Span])
-        files = self._database.live_files()
-        has_deletions = any(file["num_deletions"] for file in files)
-        return [Span(b"", END, sum(file["size"] for file in files))] if has_deletions else []
+        has_deletions = any(file["num_deletions"] for file in self._database.live_files())
+        return [Span(b"", END, self._size_with_blobs(b"", END))] if has_deletions else []
 
 
 def _sealed(content: bytes) -> bytes:
@@ -274,9 +335,17 @@ def _save(directory: Path, spans: list[Span]) -> None:
         new.replace(directory / DEAD_ROWS_FILE)
 
 
-def _space_needed(plan: Plan) -> float:
-    """Return about how much a compaction writes before it deletes its input: the live rows of one job."""
-    return min(max(0, plan.cost - sum(span.size for span in plan.ranges)), SPARE_COST_MAX)
+def _is_behind(files: list[TableFile]) -> bool:
+    return sum(file.level == 0 for file in files) >= FLUSHED_FILES_MAX
+
+
+def _space_needed(plan: Plan, in_blobs: int) -> float:
+    """Return about how much a compaction writes before it deletes its input: the live rows of one job.
+
+    Up to `in_blobs` bytes of the dead rows may be in blob files, and do not make a table file smaller.
+    """
+    dead = max(0, sum(span.size for span in plan.ranges) - in_blobs)
+    return min(max(0, plan.cost - dead), SPARE_COST_MAX)
 
 
 def _bounded(skipped_max: int) -> ReadOptions:

@@ -8,6 +8,7 @@ from typing import Final
 from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict
 
 from respraft.storage.interface import StorageFailed
+from respraft.storage.state_blobs import blob_bytes
 
 COLUMN_FAMILY: Final = "default"
 
@@ -51,7 +52,8 @@ def limit_open_files(options: Options, count: int) -> None:
 def is_damaged(path: Path, options: Options) -> bool:
     """Rewrite all files of a closed database. Return whether one of them is damaged.
 
-    To read all rows is not enough, because a file may be damaged where it has only deleted rows.
+    To read all rows is not enough, because a file may be damaged where it has only deleted rows. Blob
+    files are not rewritten but read, because nothing ever reads their garbage.
 
     Raises:
         StorageFailed: The files cannot be rewritten, for example because the disk is full.
@@ -61,12 +63,27 @@ def is_damaged(path: Path, options: Options) -> bool:
     try:
         database = open_database(path, options)
         database.compact_range(None, None, everything)
-        database.close()  # Raises what has gone wrong in the background.
+        try:
+            if blob_bytes(database):
+                _read_all(database)
+        finally:
+            database.close()  # Raises what has gone wrong in the background.
     except Exception as error:
         if "Corruption" in str(error):
             return True
         raise StorageFailed(f"cannot check the database {path}: {error}") from error
     return False
+
+
+def _read_all(database: Rdict) -> None:
+    place = database.iter()
+    place.seek_to_first()
+    while place.valid():
+        place.next()
+    try:
+        place.status()
+    finally:
+        del place  # A traceback would keep it, and with it the database's lock.
 
 
 def compact(database: Rdict, low: bytes, high: bytes) -> None:

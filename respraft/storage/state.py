@@ -16,6 +16,7 @@ How it is tuned:
 * Iterators have an upper bound. Without one, an iterator at the end of a database would walk through all
   deleted rows behind it.
 * Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many.
+* From feature level 3 on, large values go to blob files (`state_blobs.py`).
 
 A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
 deletion of a range into such a file. So a change with ranges has three durable steps:
@@ -57,6 +58,7 @@ from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
+from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
 from respraft.storage.state_interface import END, StateStore
 
 MEMTABLES: Final = 2
@@ -142,6 +144,9 @@ class RocksStateStore(StateStore):
                 self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
         except Exception as error:
             raise StorageFailed(f"cannot open the state database {path}: {error}") from error
+        self._allows_blobs = self._writes_blobs = False
+        if not read_only and blob_bytes(self._database):
+            self._continue_with_blobs(path)
         if self.get(HALF_WAY) is not None:
             self._database.close()
             raise StartRefused(
@@ -156,6 +161,29 @@ class RocksStateStore(StateStore):
                 self._ingested.unlink()
         self.reclaimer: Final = Reclaimer(self._database, path, self._write_options)
         """A node starts it."""
+
+    def _continue_with_blobs(self, path: Path) -> None:
+        """Check the blob files that the database has, and write further ones. A failure closes it."""
+        try:
+            damage = find_damaged(self._database, path)
+            if damage is None:
+                self._begin_blobs()
+        except (OSError, StorageFailed) as error:
+            self._database.close()
+            raise StorageFailed(f"cannot open the state database {path}: {error}") from error
+        if damage is not None:
+            self._database.close()
+            raise _damaged(damage)
+
+    def allow_blob_files(self) -> None:
+        self._allows_blobs = True
+
+    def _begin_blobs(self) -> None:
+        try:
+            self._database.set_options(blob_options())
+        except Exception as error:
+            raise StorageFailed(f"cannot write the options of the state database: {error}") from error
+        self._writes_blobs = True
 
     def get(self, key: bytes) -> bytes | None:
         try:
@@ -227,6 +255,8 @@ class RocksStateStore(StateStore):
 
     def write_down(self, step: Step) -> None:
         survey, ranges = self.survey(), self.reclaimer.weigh_ranges(step.cleared)
+        if self._allows_blobs and not self._writes_blobs and step.size >= BLOB_BYTES_MIN:
+            self._begin_blobs()
         with self.reclaimer.flushing:
             self._write_step(Step(survey.passing(step.rows), step.cleared, step.count, step.size))
             self.reclaimer.note(survey.samples, ranges)
@@ -346,11 +376,14 @@ def _refuse_damage(path: Path) -> None:
         raise StorageFailed(f"cannot read the state database {path}: {error}") from error
     if found is not None:
         damaged, offset = found
-        raise StartRefused(
-            f"the state database is damaged: {damaged} at byte {offset}. Nothing was changed. Run "
-            "`respraft repair --rejoin --config FILE`: it moves this data aside, and the "
-            "node comes back as a new member"
-        )
+        raise _damaged(f"{damaged} at byte {offset}")
+
+
+def _damaged(problem: str) -> StartRefused:
+    return StartRefused(
+        f"the state database is damaged: {problem}. Nothing was changed. Run `respraft repair --rejoin "
+        "--config FILE`: it moves this data aside, and the node comes back as a new member"
+    )
 
 
 def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes: int = 0) -> Options:

@@ -104,6 +104,10 @@ class StateStore(Protocol):
         """Note that the node is idle, so that freeing the space of such rows need not spare the processor."""
         return
 
+    def allow_blob_files(self) -> None:
+        """Note that the cluster's feature level allows blob files (`state_blobs.py`)."""
+        return
+
     def flush(self) -> None:
         """Make all earlier writes durable. Any thread may call this method."""
         ...

@@ -3,6 +3,7 @@
 From the first release, all nodes are upgraded at once.
 """
 
+import random
 import re
 from pathlib import Path
 
@@ -88,7 +89,10 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     if release == "0.1.0":
         run_much(cluster, "mixed")
     assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
+    with cluster.client(kept) as client:
+        client.set("large", random.Random(0).randbytes(100_000))
     replace_code(cluster, old, clients, kept=kept)
+    assert not [path for node in cluster.nodes.values() for path in node.data.glob("state/*/*.blob")]
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
     run_much(cluster, "upgraded")

@@ -5,6 +5,7 @@
 
 import asyncio
 import shutil
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 from zlib import crc32
@@ -22,7 +23,7 @@ from respraft.storage.interface import WrongDirectory
 from respraft.storage.log import open_log
 from respraft.storage.log_record import FORMAT, KEY_IDENTITY
 from respraft.version import VERSION
-from tests.fixtures.make import FIXTURES, READS, ask, library_configuration, running
+from tests.fixtures.make import FIXTURES, LARGE, READS, ask, large_state, library_configuration, running
 from tests.fixtures.messages import MESSAGES, SNAPSHOT_MESSAGES, handshake, introduction
 
 RELEASES: Final = sorted(path.name for path in FIXTURES.iterdir() if path.name[0].isdigit())
@@ -51,6 +52,14 @@ def test_a_data_directory_of_the_library_opens(release: str, tmp_path: Path) -> 
     shutil.copytree(FIXTURES / release / "library", tmp_path, dirs_exist_ok=True)
     with respraft.Node(Counter(), library_configuration(tmp_path)) as node:
         assert node.write(b"1") == 43
+
+
+@pytest.mark.parametrize("release", [each for each in RELEASES if each not in ("0.1.0", "0.2.0")])
+def test_payload_files_and_blob_files_open(release: str, tmp_path: Path) -> None:
+    shutil.copytree(FIXTURES / release / "large", tmp_path, dirs_exist_ok=True)
+    assert any(tmp_path.glob("raft/*.payloads")) and any(tmp_path.glob("state/*.blob"))
+    with closing(open_log(tmp_path, 1, "demo")) as log, large_state(tmp_path) as store:
+        assert log.entries(1, 2, 0)[0].payload == store.get(b"large") == LARGE
 
 
 def recorded(release: str, kind: str) -> list[bytes]:
