@@ -220,15 +220,20 @@ class Reclaimer:
         if plan is None:
             return False
         try:
-            database.set_options(moving_options(plan.blob_share))
+            self._move_values(plan.blob_share)
             compaction = self._begin(plan.ranges[0].low, plan.ranges[0].high)
             if compaction is not None:
                 compaction.result()
         finally:
-            if not self._stopped.is_set():
-                database.set_options(moving_options(0))
+            self._move_values(0)
         self._garbage = garbage_bytes(database)
         return True
+
+    def _move_values(self, blob_share: float) -> None:
+        """Set `moving_options` between two steps: the call holds the GIL, and could wait behind a flush."""
+        with self.flushing:
+            if not self._stopped.is_set():
+                self._database.set_options(moving_options(blob_share))
 
     def _spans(self) -> list[Span]:
         with self._lock:
