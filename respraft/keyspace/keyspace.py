@@ -95,6 +95,9 @@ class Expired(NamedTuple):
     """How many fields each of `hashes` has lost."""
 
 
+_NOTHING_EXPIRED: Final = Expired([], [], [], [])
+
+
 class Keyspace:
     """One thread owns it."""
 
@@ -122,7 +125,7 @@ class Keyspace:
         """For the databases of clients. The others charge nothing, as each node reads them at its own
         times."""
         self.evicted_bytes = 0
-        """How much `trim` has evicted."""
+        """How much `trim` has evicted for lack of memory."""
         self._aging: Iterator[bool] | None = None  # The steps that `age` has begun.
         self.journal: Journal = []
         """What the present command has changed. The executor empties it after each command."""
@@ -190,15 +193,14 @@ class Keyspace:
         """
         if self.imports.end_lapsed(time_ms):
             self._uncommitted = True
-        expired = [Expired([], [], [], []) for _ in self.databases]
-        for database, part in zip(self.databases, expired, strict=True):
+        expired = [_NOTHING_EXPIRED] * len(self.databases)
+        for number, database in enumerate(self.databases):
             if database.next_expiry() <= time_ms and most > 0:
                 self._uncommitted = True
                 keys, hashes = database.expire(time_ms, most)
                 for key in keys:  # Their records were not read, so their revisions are not known.
                     self.removals.note(database.number, key, revision)
-                part.keys.extend(keys)
-                part.hashes.extend(hashes)
+                part = expired[number] = Expired(keys, hashes, [], [])
                 most -= len(keys)
                 for key in hashes:
                     part.fields.append(remove_expired_fields(database, key, time_ms, revision, max(1, most)))
@@ -415,21 +417,23 @@ class Keyspace:
         tally = self._tally
         while tally.dropped and tally.read_bytes > self._read_bytes_max:
             tally.free_dropped(EVICTED_AT_ONCE)
-        reading, before = tally.reading, tally.read_bytes
+        reading = tally.reading
         maps_max = IDLE_MAPS_MAX + len(tally.changed) + len(self._written)
         busy: list[Rows] = []  # Maps that stay, but have nothing more to evict.
         while reading and (tally.read_bytes > self._read_bytes_max or len(reading) + len(busy) > maps_max):
             rows = next(iter(reading))
             del reading[rows]
+            before = tally.read_bytes
             if not rows.forget(EVICTED_AT_ONCE):
                 reading[rows] = None
             elif rows.idle:
                 self._by_number[rows.prefix[1]].evict(rows)
             else:
                 busy.append(rows)
+            if before > self._read_bytes_max:
+                self.evicted_bytes += before - tally.read_bytes
         for rows in busy:
             reading[rows] = None
-        self.evicted_bytes += before - tally.read_bytes
 
     def age(self) -> None:
         """Begin to free what no data needs: some absent keys, and places and maps without a cached row."""

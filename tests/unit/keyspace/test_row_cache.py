@@ -204,3 +204,4 @@ def test_idle_maps_have_a_limit_of_their_own(monkeypatch):
     keyspace.trim()
     keyspace.check_tally()
     assert len(keyspace.databases[0].collections) == 100
+    assert keyspace.evicted_bytes == 0, "more memory would not have kept them"
