@@ -43,6 +43,8 @@ class _Result:
     fingerprint: int
     effects: list[PackedEffects]
     counted: Counted
+    changed: dict[int, list[bytes]]
+    """See `Keyspace.changed_records`."""
 
 
 class LongWriteRun:
@@ -58,11 +60,11 @@ class LongWriteRun:
         meter: Meter,
         level: int,
         timeout_ms: int,
-        installed: Callable[[], Effects],
+        installed: Callable[[dict[int, list[bytes]]], Effects],
     ) -> None:
         """Start the worker. All changes of the keyspace are on their way to `store`.
 
-        `installed` is called when the store has the worker's changes. It returns the node's `Effects`.
+        `installed` gets the changed records when the store has them. It returns the node's `Effects`.
         """
         self.timeout_ms: Final = timeout_ms
         self.stopwatch: Final = Stopwatch(meter.clock_s)
@@ -79,7 +81,7 @@ class LongWriteRun:
     def keep(self) -> Kept:
         result = self._task.result()
         self._task.install()
-        effects = self._installed()
+        effects = self._installed(result.changed)
         for (kind, channel), places in result.published.items():
             receivers = LocalCount(effects.receivers(kind, channel))
             for place in places:
@@ -124,6 +126,7 @@ def _run(
     effects += pack(executor.context.effects.take())
     written = executor.scripting.writes_checksum ^ keyspace.checksum_of_changes()
     fingerprint = checksum([reply], write.fingerprint ^ written)
+    changed = keyspace.changed_records()
     keyspace.commit(write.meta(fingerprint))
     keyspace.begin_flush()()
     return _Result(
@@ -133,6 +136,7 @@ def _run(
         fingerprint,
         effects,
         counting.counted(meter, write.command),
+        changed,
     )
 
 

@@ -221,10 +221,10 @@ class KeyspaceMachine:
         self._long_write = write.index, run.stopwatch
         return run
 
-    def _reopen(self) -> Effects:
-        """Forget all cached rows, because a worker has changed the store."""
+    def _reopen(self, changed: dict[int, list[bytes]]) -> Effects:
+        """Forget the cached rows that a worker may have changed in the store."""
         keyspace, scripting = self._keyspace, self._executor.scripting
-        self.restore(self._store)
+        self._replace_keyspace(self._store, changed)
         self._executor.scripting.take_over(scripting)
         self._retired.append(keyspace.release())
         return self._executor.context.effects
@@ -411,9 +411,12 @@ class KeyspaceMachine:
 
     def restore(self, state: StateStore) -> None:
         """Go over to another store. Changes that are not written yet are dropped."""
+        self._replace_keyspace(state, None)
+
+    def _replace_keyspace(self, state: StateStore, changed: dict[int, list[bytes]] | None) -> None:
         self._evicted_bytes, earlier = self.evicted_bytes, self._keyspace
         self._open(state)
-        self._keyspace.succeed(earlier)
+        self._keyspace.succeed(earlier, changed)
 
     def digest(self) -> bytes:
         """Return a hash over everything that is committed."""

@@ -76,6 +76,10 @@ ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once, or that return to the row cache in a turn without writes.
 Clients wait meanwhile."""
 
+STALE_BYTES_MAX: Final = 4 << 20
+"""If a long write has changed records with more memory in their keys, about 20,000, their row cache is
+dropped. To take them out one by one would stop the event loop."""
+
 META_NUMBER: Final = b"keyspace/number"
 META_DATABASES: Final = b"keyspace/databases"
 META_REMOVALS: Final = b"keyspace/removals"
@@ -380,8 +384,30 @@ class Keyspace:
         dropped = [crc32(prefix) for database in self._by_number for prefix in database.dropped]
         return sum([rows.checksum_of_changes() for rows in self._tally.changed]) + sum(dropped) & 0xFFFFFFFF
 
-    def succeed(self, earlier: "Keyspace") -> None:
-        """Take the row cache of a keyspace that is not used again. It counts here until it is freed."""
+    def changed_records(self) -> dict[int, list[bytes]]:
+        """Return the keys of the buffered records, by the database's number in store keys.
+
+        A database is left out if it was cleared, or has too many changes.
+        """
+        changed: dict[int, list[bytes]] = {}
+        bytes_left = STALE_BYTES_MAX
+        for database in self._by_number[:DATABASES]:
+            keys = database.records.recent_keys(bytes_left)
+            if keys is not None:
+                changed[database.number] = keys
+                bytes_left -= ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
+        return changed
+
+    def succeed(self, earlier: "Keyspace", changed: dict[int, list[bytes]] | None = None) -> None:
+        """Take the row cache of a keyspace that is not used again. It counts here until it is freed.
+
+        Args:
+            earlier: The other keyspace.
+            changed: The `changed_records` of a worker, if the states differ only by its write. The other
+                records of these databases stay cached.
+        """
+        for number, keys in (changed or {}).items():
+            self._by_number[number].records.inherit_cache(earlier._by_number[number].records, keys)
         for rows in earlier._tally.reading:
             rows.drop_cache()
         dropped = earlier._tally.dropped

@@ -256,6 +256,17 @@ class Rows:
             self._tally.dropped.append(self._read)
             self._read = RowCache(ROW_OVERHEAD_BYTES)
 
+    def inherit_cache(self, earlier: "Rows", stale: list[bytes]) -> None:
+        """Take the row cache of a map that had the same rows, except for these keys."""
+        assert not (self.changed or self._below), "the cache would have rows that were changed here"
+        self.drop_cache()
+        earlier._drop_read(stale)
+        self._read, earlier._read = earlier._read, self._read
+        self._has_missed = earlier._has_missed
+        earlier._tally.read_bytes -= self._read.size
+        self._tally.read_bytes += self._read.size
+        self._tally.reading[self] = None
+
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row; None if there is no such row."""
         value = self._recent.rows.get(key, UNKNOWN)
@@ -542,6 +553,14 @@ class Rows:
                 self._below.pop()
                 self._retired -= 1
         return taken
+
+    def recent_keys(self, bytes_max: int) -> list[bytes] | None:
+        """Return the keys of the recent changes. None: they need more memory, or whole ranges are deleted."""
+        recent = self._recent
+        bytes_left = bytes_max - ROW_OVERHEAD_BYTES * len(recent.rows)
+        if recent.clears or recent.ranges or bytes_left < 0 or sum(map(len, recent.rows)) > bytes_left:
+            return None
+        return list(recent.rows)
 
     def checksum_of_changes(self) -> int:
         """Return a checksum of the recent changes. Their order does not count."""

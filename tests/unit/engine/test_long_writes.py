@@ -14,7 +14,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import Observed
 from respraft.engine.packed_effects import PACK_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.keyspace import STALE_BYTES_MAX, Keyspace
 from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
@@ -182,3 +182,43 @@ def test_an_earlier_keyspace_is_freed_in_steps() -> None:
 def test_scripts_are_found_inside_other_commands(command: Args, code: set[Code]) -> None:
     assert code_in(command) == code
     assert ("Script killed by user" in error_of(command, Verdict.KILLED, 0).text) == bool(code)
+
+
+class Asked(MemoryStateStore):
+    """Counts the rows that are looked up."""
+
+    lookups = 0
+
+    def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        self.lookups += len(keys)
+        return super().get_many(keys)
+
+
+@pytest.mark.parametrize(
+    ("lines", "values", "lookups"),
+    [
+        (["SET a new", "DEL b", "SET absent new"], [b"new", None, b"c", b"new"], 3),
+        (["SET absent new", "DEL absent", "RENAME a b"], [None, b"a", b"c", None], 2),
+        (["FLUSHDB", "SET a new"], [b"new", None, None, None], 4),
+        (["SWAPDB 0 1", "SET a new", "SWAPDB 0 1"], [b"a", b"b", b"c", None], 0),
+        (["SWAPDB 0 1"], [None] * 4, 4),
+        (["SET a new", f"SET {'k' * STALE_BYTES_MAX} 1"], [b"new", b"b", b"c", None], 4),
+    ],
+    ids=["changed", "renamed", "flushed", "other database", "swapped", "too many"],
+)
+def test_the_records_that_it_has_not_changed_stay_cached(
+    lines: list[str], values: list[bytes | None], lookups: int
+) -> None:
+    store = Asked()
+    machine = new_machine(store)
+    machine.apply(1, NOON_MS, [b"MSET a a b b c c".split()], (), ())
+    machine.commit({})
+    machine.flush()
+    machine.restore(store)
+    reads = [(0, [b"GET", key]) for key in (b"a", b"b", b"c", b"absent")]
+    assert machine.read(reads, NOON_MS, NOON_MS) == [b"a", b"b", b"c", None]
+    keep(machine, transaction(*[line.encode().split() for line in lines]))
+    machine._keyspace.check_tally()
+    store.lookups = 0
+    assert machine.read(reads, NOON_MS, NOON_MS) == values
+    assert store.lookups == lookups
