@@ -32,11 +32,14 @@ from respraft.keyspace.record import (
     META,
     NEVER,
     ORDERS,
+    PLACES,
     SCRIPTS,
     SHORTAGES,
     USERS,
+    all_placed,
     count_key,
     encode_counts,
+    place_of_key,
     prefix_of,
 )
 from respraft.keyspace.removals import Removals
@@ -48,7 +51,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
-from respraft.storage.state_batches import Block, Step
+from respraft.storage.state_batches import Block, Step, give_way
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
@@ -75,6 +78,10 @@ so does FLUSHALL."""
 ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once, or that return to the row cache in a turn without writes.
 Clients wait meanwhile."""
+
+SORTED_ROWS_MIN: Final = 10_000
+"""So many records go to the store in its order. Their places are random, and a large memtable misses the
+processor's cache at each step of a search."""
 
 STALE_BYTES_MAX: Final = 4 << 20
 """If a long write has changed records with more memory in their keys, about 20,000, their row cache is
@@ -606,10 +613,32 @@ def _blocks(
         keys = deleted[start : start + ROWS_AT_ONCE]
         yield keys, [None] * len(keys)
     for prefix, changes in parts:
+        if changes.placed and len(changes.rows) >= SORTED_ROWS_MIN:
+            yield from _sorted_blocks(prefix, changes.rows)
+            continue
         keys, values = list(changes.rows), list(changes.rows.values())
         for start in range(0, len(keys), ROWS_AT_ONCE):
             end = start + ROWS_AT_ONCE
             yield [prefix + key for key in changes.in_order(keys[start:end])], values[start:end]
+
+
+def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterator[Block]:
+    """Yield records in the store's order. One sort of all would hold the GIL, so each block is a range."""
+    count = len(records) // ROWS_AT_ONCE + 1
+    keys: list[list[bytes]] = [[] for _ in range(count)]
+    values: list[list[bytes | None]] = [[] for _ in range(count)]
+    for number, (key, value) in enumerate(records.items(), 1):
+        block = place_of_key(key) // (PLACES // count + 1)
+        keys[block].append(key)
+        values[block].append(value)
+        if number % (4 * ROWS_AT_ONCE) == 0:
+            give_way()
+    keys.reverse()
+    values.reverse()
+    while keys:
+        rows = dict(zip(all_placed(keys.pop()), values.pop(), strict=True))
+        order = sorted(rows)
+        yield [prefix + key for key in order], [rows[key] for key in order]
 
 
 def _mark(write: StoreWrite, future: "Future[Any]") -> None:

@@ -244,6 +244,11 @@ def placed(key: bytes) -> bytes:
     return _place(crc32(key)) + key
 
 
+def place_of_key(key: bytes) -> int:
+    """Return the place that `placed` puts in front of a key."""
+    return crc32(key)
+
+
 def without_place(placed_key: bytes) -> bytes:
     """Return the key that `placed` got."""
     return placed_key[PLACE_BYTES:]

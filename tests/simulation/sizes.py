@@ -88,6 +88,7 @@ BY_NODE: Final[Table] = {
     "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),
     "keyspace.keyspace.COPIED_BYTES_MAX": (4 << 20, 0),
     "keyspace.keyspace.STALE_BYTES_MAX": (4 << 20, 0, 500),
+    "keyspace.keyspace.SORTED_ROWS_MIN": (10_000, 1),
     "keyspace.row_cache.EVICTED_AT_ONCE ABSENT_KEYS_MAX AGED_SHARE": (
         (1024, 100_000, 16),
         (1, 100_000, 1),

@@ -12,8 +12,8 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX
-from respraft.keyspace.record import DATABASES, EXPIRY, index_expiry, index_placed
+from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN, Keyspace
+from respraft.keyspace.record import DATABASES, EXPIRY, RECORDS, index_expiry, index_placed, placed, prefix_of
 from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
@@ -131,6 +131,23 @@ def test_a_large_deleted_collection_is_deleted_as_one_range() -> None:
     layered.run("DEL large small")
     layered.machine.flush()
     assert below.ranges == 1 and not list(below.keys(b"e", b"f"))
+
+
+def test_many_records_reach_the_store_in_its_order() -> None:
+    class Noting(MemoryStateStore):
+        def write_down(self, step: Step) -> None:
+            for keys, values in step.rows:
+                written.extend(row for row in zip(keys, values, strict=True) if row[0].startswith(prefix))
+
+    written: list[tuple[bytes, bytes | None]] = []
+    prefix, names = prefix_of(RECORDS, 0), [b"%d" % number for number in range(SORTED_ROWS_MIN)]
+    keyspace = Keyspace(Noting())
+    records = keyspace.databases[0].records
+    records.replace_many({name: name for name in names})
+    records.delete(b"deleted")
+    keyspace.begin_flush()()
+    expected = {b"deleted": None, **{name: name for name in names}}
+    assert written == sorted((prefix + placed(key), value) for key, value in expected.items())
 
 
 def test_keys_that_come_and_go_do_not_fill_the_read_cache() -> None:
