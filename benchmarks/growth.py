@@ -6,31 +6,35 @@ of a command may grow by half.
 `beyond`: ten times more data than `node.memory_bytes`. At half of the top rate, p99 must stay below 50 ms.
 
 In both, the peak memory of each node with its workers must stay within the setting, also while the keys are
-loaded. The exit code is 1 if an aim is missed. The page cache of the host is not limited, so reads wait for
-the disk only if the files outgrow it.
+loaded. The exit code is 1 if an aim is missed. The page cache of the host is not limited. So reads wait for
+the disk only if the files outgrow it, or with `beyond --cold`, which removes them from it before each run.
 """
 
 import argparse
 import json
+import os
 import statistics
 import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from benchmarks import applications
 from benchmarks.container import Meter
-from benchmarks.load import Volume, run_generator, write_keys
+from benchmarks.load import Volume, key_of, run_generator, write_numbered
 from benchmarks.machine import end_servers_on_sigterm, wait_until_quiet
 from benchmarks.peers import RespraftCluster
 from benchmarks.table import markdown
 from benchmarks.workload import VALUE_BYTES, Workload
 from respraft.cli.bench import Figures, LoadFailed
 from respraft.config import MIB
+from respraft.keyspace.record import placed
+from respraft.storage.state_directory import STATES
 from tests.integration.cluster import PATIENT, STEADY, merged
 
 GROWTH_MAX: Final = 1.5
@@ -72,7 +76,7 @@ def within(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> 
     costs: list[list[float]] = []
     aims, loaded = [], 0
     for keys in sorted(options.keys):
-        _load(peer, keys, VALUE_BYTES, start=loaded)
+        _load(peer, range(loaded, keys), VALUE_BYTES, keys)
         loaded = keys
         costs.append([_cpu_us(peer, replace(workload, keys=keys), options) for workload in WORKLOADS])
         rows.append([f"{keys:,}", *(f"{cost:.1f}" for cost in costs[-1])])
@@ -88,14 +92,16 @@ def within(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> 
 def beyond(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> list[Aim]:
     """Print the top rate of GET and SET, and their latency at half of it."""
     keys = int(options.times * options.memory_mib * MIB) // (KEY_BYTES + options.value_bytes)
-    _load(peer, keys, options.value_bytes)
+    # Against the store's order, each flush lies below the earlier ones, so compactions rewrite little.
+    order = sorted(range(keys), key=lambda number: placed(key_of(number)), reverse=True)
+    _load(peer, order, options.value_bytes, keys)
     aims = [Aim(f"peak MiB of a node, loading {keys:,} keys", meter.take() / MIB, options.memory_mib)]
     rows = [["command", "top rate /s", "p99 ms", "half rate /s", "p50 ms", "p99 ms"]]
     for command in ("GET", "SET"):
         workload = Workload(command, 50, 1, value_bytes=options.value_bytes, keys=keys)
-        probe = _paced(peer, workload, _PROBE_REQUESTS)
-        top = _paced(peer, workload, probe.rps * options.seconds)
-        half = _paced(peer, workload, top.rps / 2 * options.seconds, rate=top.rps / 2)
+        run = partial(_paced, peer, workload, cold=options.cold)
+        top = run(run(_PROBE_REQUESTS).rps * options.seconds)
+        half = run(top.rps / 2 * options.seconds, rate=top.rps / 2)
         latencies = (f"{half.p50_ms:.2f}", f"{half.p99_ms:.2f}")
         rows.append([command, f"{top.rps:,.0f}", f"{top.p99_ms:.2f}", f"{half.rps:,.0f}", *latencies])
         aims.append(Aim(f"peak MiB of a node, {command}", meter.take() / MIB, options.memory_mib))
@@ -104,14 +110,15 @@ def beyond(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> 
     return aims
 
 
-def _load(peer: RespraftCluster, keys: int, value_bytes: int, start: int = 0) -> None:
+def _load(peer: RespraftCluster, numbers: Sequence[int], value_bytes: int, keys: int) -> None:
+    """Write the keys of these numbers. Afterwards there must be so many `keys`."""
     began_s = time.monotonic()
-    write_keys(peer.endpoint().port, keys, value_bytes, start=start)
+    write_numbered(peer.endpoint().port, numbers, value_bytes)
     with peer.cluster.client(peer.cluster.leader()) as client:
         if (found := client.dbsize()) != keys:
             raise LoadFailed(f"{keys:,} keys were written, but the cluster has {found:,}")
     wait_until_quiet(peer.pids())
-    print(f"{keys - start:,} keys loaded in {time.monotonic() - began_s:.0f} s", file=sys.stderr, flush=True)
+    print(f"{len(numbers):,} keys loaded in {time.monotonic() - began_s:.0f} s", file=sys.stderr, flush=True)
 
 
 def _cpu_us(peer: RespraftCluster, workload: Workload, options: argparse.Namespace) -> float:
@@ -121,12 +128,23 @@ def _cpu_us(peer: RespraftCluster, workload: Workload, options: argparse.Namespa
     return statistics.median(one.cpu_us for one in runs)
 
 
-def _paced(peer: RespraftCluster, workload: Workload, requests: float, rate: float = 0.0) -> Figures:
+def _paced(
+    peer: RespraftCluster, workload: Workload, requests: float, *, cold: bool, rate: float = 0.0
+) -> Figures:
+    if cold:
+        _leave_page_cache(peer)
     options = (
         *(f"--command={workload.command}", f"--clients={workload.clients}", f"--keys={workload.keys}"),
         *(f"--value-bytes={workload.value_bytes}", f"--requests={max(1, round(requests))}", f"--rate={rate}"),
     )
     return Figures(**json.loads(run_generator("paced", peer.endpoint(), *options)))
+
+
+def _leave_page_cache(peer: RespraftCluster) -> None:
+    for node in peer.cluster.nodes.values():
+        for path in node.data.glob(f"{STATES}/*/*"):
+            with suppress(FileNotFoundError), path.open("rb") as file:  # A compaction may remove it.
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 @contextmanager
@@ -160,6 +178,7 @@ def _parse() -> argparse.Namespace:
     larger = questions.add_parser("beyond", help="more data than memory")
     larger.add_argument("--times", type=float, default=10, help="size of the data, in memory settings")
     larger.add_argument("--value-bytes", type=int, default=1000)
+    larger.add_argument("--cold", action="store_true", help="begin each run with no data in the page cache")
     larger.add_argument("--seconds", type=float, default=20, help="of each run (default 20)")
     for each, question, memory_mib in ((fitting, within, 6144), (larger, beyond, 256)):
         each.set_defaults(question=question)

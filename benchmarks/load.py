@@ -130,11 +130,20 @@ def _write_collections(port: int) -> None:
         client.zadd("zset:whole", {member: number for number, member in enumerate(members)})
 
 
-def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0, start: int = 0) -> None:
-    """Write every key once, over one connection, with values that differ and do not compress to nothing.
+def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0) -> None:
+    """Write every key once."""
+    write_numbered(port, range(keys), value_bytes, fields=fields)
+
+
+def key_of(number: int) -> bytes:
+    """Return the name that redis-benchmark gives to the key of this number."""
+    return b"key:%012d" % number
+
+
+def write_numbered(port: int, numbers: Sequence[int], value_bytes: int, *, fields: int = 0) -> None:
+    """Write keys in order, over one connection, with values that differ and do not compress to nothing.
 
     With `fields`, each key is a hash with so many fields, whose names and values have `value_bytes` together.
-    Keys with a number below `start` are left out.
     """
     pool = random.Random(7).randbytes(_POOL_BYTES + value_bytes)
     at_once = max(1, min(_FILL_KEYS, _FILL_BYTES // max(1, value_bytes)))
@@ -143,18 +152,18 @@ def write_keys(port: int, keys: int, value_bytes: int, *, fields: int = 0, start
         connection.makefile("rb") as replies,
     ):
         unanswered = 0
-        for first in range(start, keys, at_once):
-            numbers = range(first, min(first + at_once, keys))
-            requests = _fill_requests(pool, numbers, value_bytes, fields)  # While the server works.
+        for first in range(0, len(numbers), at_once):
+            part = numbers[first : first + at_once]
+            requests = _fill_requests(pool, part, value_bytes, fields)  # While the server works.
             _expect_success(replies, unanswered)
             connection.sendall(requests)
-            unanswered = len(numbers)
+            unanswered = len(part)
         _expect_success(replies, unanswered)
 
 
-def _fill_requests(pool: bytes, numbers: range, value_bytes: int, fields: int) -> bytes:
+def _fill_requests(pool: bytes, numbers: Sequence[int], value_bytes: int, fields: int) -> bytes:
     """Return a pipeline with a SET, or an HSET, for each number."""
-    rows = [(b"key:%012d" % number, _slice(pool, number, value_bytes)) for number in numbers]
+    rows = [(key_of(number), _slice(pool, number, value_bytes)) for number in numbers]
     if not fields:
         return b"".join([hiredis.pack_command((b"SET", *row)) for row in rows])
     hashes = [(key, *chain(*_fields_of(value, fields).items())) for key, value in rows]
