@@ -179,7 +179,7 @@ def _parse() -> argparse.Namespace:
     larger.add_argument("--times", type=float, default=10, help="size of the data, in memory settings")
     larger.add_argument("--value-bytes", type=int, default=1000)
     larger.add_argument("--cold", action="store_true", help="begin each run with no data in the page cache")
-    larger.add_argument("--seconds", type=float, default=20, help="of each run (default 20)")
+    larger.add_argument("--seconds", type=float, default=10, help="of each run (default 10)")
     for each, question, memory_mib in ((fitting, within, 6144), (larger, beyond, 256)):
         each.set_defaults(question=question)
         each.add_argument(
