@@ -132,13 +132,22 @@ def plan_for_blobs(
     _, tables = _referring(worthwhile, files)
     if tables > max(gains):
         return None
+    return plan_to_empty(blobs, len(worthwhile), files, room)
+
+
+def plan_to_empty(
+    blobs: Sequence[BlobFile], wanted: int, files: Sequence[TableFile], room: int
+) -> Plan | None:
+    """Return the next compaction towards emptying the `wanted` oldest blob files; None: there is no room."""
+    oldest = blobs[:wanted]
+    _, tables = _referring(oldest, files)
     room -= min(tables, 2 * MOVED_BYTES_MAX)  # The table files are rewritten in jobs.
     if blobs[0].size - blobs[0].garbage > room:
         return None
-    sizes = list(accumulate([each.size for each in worthwhile]))
+    sizes = list(accumulate([each.size for each in oldest]))
     count = max(1, bisect_right(sizes, min(room, max(MOVED_BYTES_MAX, tables))))
     span, _ = _referring(blobs[:count], files)
-    cost = tables + sizes[-1] - garbage
+    cost = tables + sizes[-1] - sum(each.garbage for each in oldest)
     return Plan([span], [], cost, min(1.0, (count + 0.5) / len(blobs)))  # RocksDB rounds down.
 
 

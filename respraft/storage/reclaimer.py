@@ -6,7 +6,7 @@ RocksDB compacts only when enough new files have gathered. An idle node would ke
                                                  └──> on the thread: `Regions.plan`, then the compactions
 
 These compactions turn dead rows with large values into garbage in blob files (`state_blobs.py`). A further
-compaction frees the garbage (`plan_for_blobs`).
+compaction frees the garbage (`plan_for_blobs`). The same kind merges blob files that are small and many.
 
 The file lets a node continue after a restart, and travels with a snapshot. It is not synced, because only
 disk space depends on it. A state without it is compacted once if it has any deletion.
@@ -33,10 +33,18 @@ import msgspec
 from rocksdict import Rdict, ReadOptions, WriteOptions
 
 from respraft.storage.dead_rows import ROW_BYTES, Sample, Span, spans_of
-from respraft.storage.reclaim_plan import DEAD_BYTES_MIN, Plan, Regions, TableFile, plan_for_blobs, weight
+from respraft.storage.reclaim_plan import (
+    DEAD_BYTES_MIN,
+    Plan,
+    Regions,
+    TableFile,
+    plan_for_blobs,
+    plan_to_empty,
+    weight,
+)
 from respraft.storage.rocksdb import compact
 from respraft.storage.state_batches import PUTS_AT_ONCE, give_way
-from respraft.storage.state_blobs import blob_bytes, blob_files, garbage_bytes, moving_options
+from respraft.storage.state_blobs import blob_bytes, blob_count, blob_files, garbage_bytes, moving_options
 from respraft.storage.state_interface import END
 
 DEAD_ROWS_FILE: Final = "dead-rows"
@@ -62,6 +70,11 @@ GARBAGE_SHARE: Final = 3
 GARBAGE_BYTES_MIN: Final = 256 << 20
 """With this part of the blob files as garbage, and at least so many bytes, a node does not rest from it.
 Nothing else limits the garbage."""
+
+SPARE_BLOB_FILES: Final = 500
+BYTES_PER_BLOB_FILE: Final = 32 << 20
+"""A state may have the first number of blob files, and another one for each such part of its size. Each flush
+with a large value adds a file, however small, and a snapshot has a limit for its files."""
 
 LOOK_S: Final = 0.5
 """How often the thread looks for work."""
@@ -181,6 +194,8 @@ class Reclaimer:
         is_rested = now_s >= self._rested_s or self._is_idle
         has_compacted = is_rested and self._drop_dead_rows(now_s)
         has_moved = not self._stopped.is_set() and self._free_garbage(now_s, is_rested=is_rested)
+        if is_rested and not has_moved and not self._stopped.is_set():
+            has_moved = self._merge_blob_files()
         if is_rested and (has_compacted or has_moved):
             took_s = time.monotonic() - begin_s
             self._rested_s = now_s + took_s + min(max(REST_S_MIN, REST * took_s), REST_S_MAX)
@@ -215,8 +230,27 @@ class Reclaimer:
         blobs, files = blob_files(database), self._files()
         if _is_behind(files):
             return False
-        room = shutil.disk_usage(self._path).free - FREE_BYTES_MIN
+        room = self._room()
         plan = self._choose(now_s, lambda cost_per_byte: plan_for_blobs(blobs, files, cost_per_byte, room))
+        return self._empty_blob_files(plan)
+
+    def _merge_blob_files(self) -> bool:
+        database = self._database
+        count = blob_count(database)
+        if count <= SPARE_BLOB_FILES:
+            return False
+        size = blob_bytes(database) + (database.property_int_value("rocksdb.live-sst-files-size") or 0)
+        if count <= SPARE_BLOB_FILES + size // BYTES_PER_BLOB_FILE:
+            return False
+        blobs, files = blob_files(database), self._files()
+        if not (blobs and files) or _is_behind(files):
+            return False
+        return self._empty_blob_files(plan_to_empty(blobs, len(blobs), files, self._room()))
+
+    def _room(self) -> int:
+        return shutil.disk_usage(self._path).free - FREE_BYTES_MIN
+
+    def _empty_blob_files(self, plan: Plan | None) -> bool:
         if plan is None:
             return False
         try:
@@ -226,7 +260,7 @@ class Reclaimer:
                 compaction.result()
         finally:
             self._move_values(0)
-        self._garbage = garbage_bytes(database)
+        self._garbage = garbage_bytes(self._database)
         return True
 
     def _move_values(self, blob_share: float) -> None:

@@ -56,6 +56,11 @@ def blob_bytes(database: Rdict) -> int:
     return database.property_int_value("rocksdb.live-blob-file-size") or 0
 
 
+def blob_count(database: Rdict) -> int:
+    """Return the number of blob files."""
+    return database.property_int_value("rocksdb.num-blob-files") or 0
+
+
 def garbage_bytes(database: Rdict) -> int:
     """Return how much of the blob files is garbage."""
     return database.property_int_value("rocksdb.live-blob-file-garbage-size") or 0

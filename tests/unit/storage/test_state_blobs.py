@@ -115,6 +115,22 @@ def test_a_busy_store_does_not_rest_from_much_garbage(path: Path, monkeypatch: p
         assert store.reclaimer.reclaim(now_s + 1) and values_in(path) == 30
 
 
+def test_small_files_without_garbage_are_merged_when_they_are_many(
+    store: RocksStateStore, path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each flush with a large value adds a file, and a snapshot or backup cannot have any number of them."""
+    monkeypatch.setattr(reclaimer, "SPARE_BLOB_FILES", 5)
+    expected: dict[bytes, bytes] = {}
+    for _ in range(3):
+        while len(blobs_in(path)) <= 5:
+            assert not reclaim(store)
+            new = rows(b"%d." % len(expected), 1, SIZE)
+            change(store, new)
+            expected |= new
+        assert reclaim(store) and len(blobs_in(path)) <= 2
+    assert dict(store.iterate(b"", END)) == expected and values_in(path) == len(expected)
+
+
 def test_a_checkpoint_keeps_its_values_and_a_worker_can_change_them(
     store: RocksStateStore, tmp_path: Path
 ) -> None:
