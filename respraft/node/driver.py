@@ -106,7 +106,7 @@ class Driver:
             log_writer: Started and stopped by this driver.
             links: Sends messages. Messages that arrive go to `received`.
             states: Started and stopped by this driver.
-            deliver: Gives the answers of a turn to their clients.
+            deliver: Gives the answers of a turn to their clients. Also called if only the state has changed.
             report: Takes the effects of a turn, after its answers. True: earlier effects were missed.
             die: Ends the process. Called while an exception of the replica is handled. The replica may have
                 done half of a step, so its memory must not be used any more. What is on disk is intact.
@@ -293,7 +293,7 @@ class Driver:
             self._timings.apply_s.append(self._monotonic_s() - apply_s)
         if outcome.peers is not None:  # After the messages: a node that was removed is still told so.
             self._links.set_peers(outcome.peers)
-        if outcome.answers or outcome.applied or self._replica.gate.is_closed:
+        if outcome.answers or outcome.applied or outcome.effects_missed or self._replica.gate.is_closed:
             self._deliver(outcome.answers)
         if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)

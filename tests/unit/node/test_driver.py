@@ -49,6 +49,7 @@ class Machine(EventLoop, LogWriter, Links, Clocks):
         self.written: Callable[[int, float], None]
         self.write: LogWrite | None = None
         self.answers: list[Answer] = []
+        self.deliveries = 0
         self.effects: list[Effect] = []
         self.effects_missed = False
         self.on_begin: Callable[[], None] = lambda: None
@@ -97,6 +98,7 @@ class Machine(EventLoop, LogWriter, Links, Clocks):
 
     def deliver(self, answers: Iterable[Answer]) -> None:
         self.answers += answers
+        self.deliveries += 1
 
     def report(self, effects: Sequence[Effect], missed: bool) -> None:
         self.effects_missed |= missed
@@ -215,6 +217,20 @@ def test_effects_come_behind_the_answers_of_their_turn() -> None:
     machine.one_pass()
     assert [effect.event for effect in machine.effects] == ["del"]
     assert answered_first == [True]
+
+
+def test_an_installed_snapshot_is_delivered_like_applied_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server then wakes the comparison of fingerprints."""
+    monkeypatch.setattr(NoStates, "installed", lambda *_: None)
+    cluster = Cluster(3)
+    cluster.advance(100)
+    node = cluster.followers()[0]
+    node.replica.give_up_state()
+    assert cluster.install(node, cluster.take_snapshot(cluster.leader(), node.id))
+    _, machine = drive(cluster, node.id)
+    assert machine.deliveries == 0
+    machine.complete()
+    assert machine.effects_missed and machine.deliveries == 1
 
 
 def applied_when(cluster: Cluster, node_id: NodeId, *, at_once: bool) -> tuple[Machine, list[int]]:

@@ -1,5 +1,6 @@
 """Nodes compare their fingerprints, and a node that differs from the majority gives up its state."""
 
+import asyncio
 from collections import deque
 from functools import partial
 
@@ -11,6 +12,7 @@ from respraft.lua.interpreter import Limits
 from respraft.replica import applier
 from respraft.replica.fingerprints import ENTRIES_KEPT, Fingerprints
 from respraft.resp.replies import RESP3, encode
+from respraft.server.cluster import fingerprint_check
 from respraft.server.cluster.fingerprint_check import PATIENCE_S, FingerprintCheck
 from tests.unit.replica.cluster import Cluster
 from tests.unit.server.cluster.test_replaced_state import Standin
@@ -108,6 +110,40 @@ def test_one_report_finds_the_node_whose_write_had_another_result(size, reporter
     assert checks.exchange(reporter) == [2]
     assert caplog.text.count("node 2's fingerprint differs") == size - 1
     assert checks.alarms() == []
+
+
+def test_an_idle_check_sleeps_until_it_has_something_to_report_or_to_wait_for(monkeypatch):
+    monkeypatch.setattr(fingerprint_check, "REPORT_S", 0)
+    cluster = cluster_of(2)
+    checks = Checks(cluster)
+    check = checks.of[1]
+
+    async def reports():
+        checks.wire.clear()
+        for _ in range(10):
+            await asyncio.sleep(0)
+        return len(checks.wire)
+
+    async def run():
+        task = asyncio.create_task(check.run())
+        assert await reports() == 1 and check.asleep
+        check.link_up(2)
+        assert await reports() == 1 and check.asleep
+        falsify(cluster.nodes[2], b"SET", b"n", b"41")
+        ask(cluster, 1, "INCR n")
+        check.wake()
+        assert await reports() == 1 and check.asleep
+        checks.exchange(2)
+        await reports()
+        checks.now_s += PATIENCE_S
+        await reports()
+        assert check.undecided
+        check.link_down(2)
+        await reports()
+        assert not check.undecided and check.asleep
+        task.cancel()
+
+    asyncio.run(run())
 
 
 def test_a_snapshot_brings_the_right_fingerprint():
