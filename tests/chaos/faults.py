@@ -12,9 +12,11 @@ import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from respraft.storage.log_payloads import PAYLOAD_BYTES_MIN
 from tests.chaos.clients import PATIENCE_S
 from tests.chaos.ledger import RUNAWAY
 from tests.chaos.proxy import FREE, Rule
@@ -140,9 +142,25 @@ def full_disk(world: World) -> None:
             _end_by(world, number, "write:error=ENOSPC:when=1", newest)
 
 
-def _end_by(world: World, number: int, what: str, path: Path | None = None) -> None:
-    """Make a system call fail, after which a node must end."""
+def failed_payload(world: World) -> None:
+    """A write to a payload file fails. The node must end, and is started again."""
+    with world.claim() as chosen, world.hurting(*chosen):
+        for number in chosen:
+            key = world.rng.randbytes(PAYLOAD_BYTES_MIN).hex()
+            write = partial(world.ask, number, "DEL", key, what="DEL of a long key")
+            write()
+            newest = max((world.cluster.nodes[number].data / "raft").glob("*.payloads"), default=None)
+            if newest is not None:
+                error = world.rng.choice(("ENOSPC", "EIO"))
+                _end_by(world, number, f"writev:error={error}:when=1", newest, write)
+
+
+def _end_by(
+    world: World, number: int, what: str, path: Path | None = None, cause: Callable[[], object] = lambda: None
+) -> None:
+    """Make a system call fail, after which a node must end. `cause` leads to such a call."""
     with contextlib.suppress(AssertionError), injected(world.cluster.pid(number), what, path):
+        cause()
         try:
             code = world.cluster.wait(number, END_S)
         except subprocess.TimeoutExpired:  # It has not written, perhaps because nobody leads.
@@ -348,7 +366,7 @@ FAULTS: Final[tuple[Fault, ...]] = (
     *(kill, kill, terminate, stop_and_go, stop_and_go),
     *(hand_over, flush, lost_disk, flipped_bit, grow_and_shrink, move, starve, little_room, restart_all),
     *(part, part, flicker, clock_jump),
-    *(slow_disk, slow_disk, hanging_disk, broken_disk, full_disk),
+    *(slow_disk, slow_disk, hanging_disk, broken_disk, full_disk, failed_payload),
     *(kill_workers, kill_workers, runaway),
 )
 """Frequent faults are there several times."""
@@ -362,5 +380,5 @@ def possible(world: World) -> list[Fault]:
     if not world.clocks:
         impossible.add(clock_jump)
     if shutil.which("strace") is None:
-        impossible |= {slow_disk, hanging_disk, broken_disk, full_disk}
+        impossible |= {slow_disk, hanging_disk, broken_disk, full_disk, failed_payload}
     return [fault for fault in FAULTS if fault not in impossible]
