@@ -173,6 +173,7 @@ def test_a_follower_whose_workers_fail_gets_a_snapshot(cluster):
 
 
 @pytest.mark.parametrize("worker_ends", [False, True])
+@pytest.mark.interpreted("mypyc compiles the lowered limit into the code")
 def test_a_follower_whose_worker_hangs_asks_for_a_snapshot(cluster, monkeypatch, worker_ends):
     monkeypatch.setattr(gate, "OVERDUE_MS_MIN", 0)
     leader, (other, stuck) = cluster.leader(), cluster.followers()
