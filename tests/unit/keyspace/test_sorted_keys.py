@@ -58,3 +58,27 @@ def test_an_order_that_begins_empty() -> None:
     for number in range(3 * PIECE_KEYS):
         order.add(b"%05d" % (3 * PIECE_KEYS - number))
     assert list(order.between(b"00001", b"00004")) == [b"00001", b"00002", b"00003"]
+
+
+@pytest.mark.interpreted("mypyc compiles the size of a piece into the code")
+@pytest.mark.parametrize("piece_keys", [1, 3, 40])
+def test_many_changes_between_two_iterations(piece_keys: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_keys, "PIECE_KEYS", piece_keys)
+    rng = random.Random(piece_keys)
+    keys: set[bytes] = set()
+    order = SortedKeys(keys)
+    for adding_share in (0.9, 0.5, 0.1, 0.0, 0.6):
+        for _ in range(60):
+            for _ in range(rng.choice((1, 2, 30))):
+                key = b"%d" % rng.randrange(300)
+                if rng.random() < adding_share:
+                    keys.add(key)
+                    order.add(key)
+                else:
+                    keys.discard(key)
+                    order.discard(key)
+            low, high = sorted(b"%d" % rng.randrange(300) for _ in range(2))
+            expected = sorted(key for key in keys if low <= key < high)
+            both = zip(order.between(low, high), order.backwards(low, high), strict=True)
+            assert list(both) == list(zip(expected, expected[::-1], strict=True))
+        assert list(order.between(b"", None)) == list(order.backwards(b"", None))[::-1] == sorted(keys)
