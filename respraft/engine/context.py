@@ -13,7 +13,7 @@ Context, one after the other, so a function must not keep it. It must not write 
 
 import random
 from collections.abc import Iterator, Sequence
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 from respraft.compat import NEW_CLUSTER
 from respraft.engine.budget import Budget
@@ -25,11 +25,13 @@ from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.keyspace import Keyspace
+from respraft.keyspace.lists import List
 from respraft.keyspace.record import (
     ELEMENTS,
     EXPIRES,
     INLINE_BYTES_MAX,
     NO_EXPIRE_TIME,
+    PARTS_EXPIRE,
     STRING,
     VALUE_AT,
     Record,
@@ -40,12 +42,12 @@ from respraft.keyspace.record import (
     expiry_of,
     has_lost_all_parts,
     number_of,
-    plain_header,
     refer,
     type_of,
     value_start,
 )
 from respraft.keyspace.rows import undo
+from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
 
@@ -62,6 +64,20 @@ class CannotUndo(Exception):
 
 
 _Value = TypeVar("_Value", bound=Value)
+
+
+def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _Value:
+    """Return `kind(data, number, value)`. Compiled code calls a class faster if it is named."""
+    opened: Value
+    if kind is Hash:
+        opened = Hash(data, number, value)
+    elif kind is List:
+        opened = List(data, number, value)
+    elif kind is SortedSet:
+        opened = SortedSet(data, number, value)
+    else:
+        opened = kind(data, number, value)
+    return cast(_Value, opened)
 
 
 class Context:
@@ -257,10 +273,8 @@ class Context:
             reference = data.create_value(value)
             record = encode_record(STRING, expire_at, self.revision, encode_length(len(value)), reference)
             data.put(key, record, old)
-        elif expire_at:
-            data.put(key, encode_record(STRING, expire_at, self.revision, value), old)
         else:
-            data.put(key, plain_header(STRING, self.revision) + value, old)
+            data.put(key, encode_record(STRING, expire_at, self.revision, value), old)
 
     def write_string(self, key: bytes, offset: int | None, part: bytes, length_max: int) -> int:
         """Overwrite a part of a string, and return the string's length. Its TTL stays.
@@ -299,7 +313,7 @@ class Context:
         stored = self.data.get(key)
         if stored is None:
             self.lookups.missing += 1
-            return kind(self.data, 0, b"")
+            return _opened(kind, self.data, 0, b"")
         self.budget.spend_bytes(len(stored))
         if stored[0] & EXPIRES and not self.is_live(stored):
             self.lookups.missing += 1
@@ -311,10 +325,14 @@ class Context:
         else:
             self.lookups.found += 1
             number = number_of(stored)
-            collection = kind(self.data, number, stored[value_start(stored) :])
+            collection = _opened(kind, self.data, number, stored[value_start(stored) :])
             if number and number not in self._large.seen:
                 self._large.look(self.database, key, collection)
-            if isinstance(collection, Hash) and self.has_passed(collection.first_expiry):
+            if (
+                stored[0] & PARTS_EXPIRE
+                and isinstance(collection, Hash)
+                and self.has_passed(collection.first_expiry)
+            ):
                 if self.log_time_ms < self.now_ms:
                     raise ExpiryAhead
                 collection.hide(self.now_ms)

@@ -38,6 +38,7 @@ from respraft.keyspace.record import (
     encode_record,
     encode_strings,
     end_of_life,
+    expire_alike,
     expiry_of,
     imported_at,
     index_expiry,
@@ -260,10 +261,13 @@ class Database:
         if self.on_put is not None:
             self.on_put(self, key, old, record)
         flags = (0 if old is None else old[0]) | (0 if record is None else record[0])
-        if old is None or record is None or flags & EXPIRES:
+        changes_index = flags & EXPIRES != 0 and (
+            old is None or record is None or bool(self.imports.passed) or not expire_alike(old, record)
+        )
+        if old is None or record is None or changes_index:
             self._journal.append(_Counts(self))
             self.count += (record is not None) - (old is not None)
-        if flags & EXPIRES:
+        if changes_index:
             self._replace_expiry(key, old, record)
         if old is not None and old[0] & HAS_REFERENCE and not moves:
             reference = reference_of(old)

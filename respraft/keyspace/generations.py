@@ -10,6 +10,7 @@ many rows are deleted. The rows of the last full generation are always kept.
 import struct
 from typing import Final
 
+from respraft.keyspace.byte_strings import uint64_at
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import ELEMENTS, STRING, VALUE_AT, plain_header, refer
 
@@ -35,6 +36,12 @@ class Generations:
         present, _ = self._present()
         found = [self._data.rows(generation).get(key) for generation in (present, present - 1)]
         return [value for value in found if value is not None]
+
+    def newest(self, key: bytes) -> bytes | None:
+        """Return the first of `values`, or None."""
+        present = self.number
+        value = self._data.rows(present).get(key)
+        return self._data.rows(present - 1).get(key) if value is None else value
 
     @property
     def number(self) -> int:
@@ -68,4 +75,4 @@ class Generations:
     def _present(self) -> tuple[int, int]:
         """Return the number of the present generation, and its size in bytes."""
         record = self._data.get(b"")
-        return (1, 0) if record is None else _two_numbers.unpack_from(record, VALUE_AT)
+        return (1, 0) if record is None else (uint64_at(record, VALUE_AT), uint64_at(record, VALUE_AT + 8))

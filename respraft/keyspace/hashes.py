@@ -22,6 +22,8 @@ from collections.abc import Iterable
 from typing import ClassVar, Final
 
 from respraft.keyspace import packed_pairs
+from respraft.keyspace.byte_strings import BYTE
+from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.hash_expiry import FieldExpiry
 from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, HEAD_BYTES, LISTPACK_MAX, MemberRows
@@ -71,35 +73,22 @@ _times: Final = struct.Struct(">BQQ")
 _long: Final = struct.Struct(">Q").pack
 
 
-class Hash:
+class Hash(Value):
     TYPE: ClassVar[int] = HASH
 
     __slots__ = (
-        "_database",
         "_elements",
         "_expiries",
         "_flags",
         "_may_lack_order",
         "_now_ms",
         "_packed",
-        "collection",
         "first_expiry",
         "lost_fields",
-        "record",
     )
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
-        """Open a hash.
-
-        Args:
-            database: The database of the key.
-            collection: The number of its rows, or 0.
-            value: What the record has; b"" for a new one.
-        """
-        self._database = database
-        self.collection = collection
-        """The number of its rows; 0 while the record has everything."""
-        self.record: bytes | None = None
+        super().__init__(database, collection, value)
         self.first_expiry = NEVER
         """When the next field expires."""
         self.lost_fields = False
@@ -136,7 +125,7 @@ class Hash:
         if flags != _HASHTABLE and self._database.settings.listpacks:
             flags |= _ORDERED
         if self.first_expiry == NEVER:
-            return bytes((flags,)) + content
+            return BYTE[flags] + content
         if self.collection:
             content += self._expiries.head()
             end = self._expiries.last if self._expiries.count == self._elements.count else NEVER

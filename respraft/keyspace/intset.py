@@ -17,13 +17,19 @@ _DIGITS_MAX: Final = 19
 _ZERO: Final = ord("0")
 
 
+def is_integer(text: bytes) -> bool:
+    """Tell whether a text is an integer of 64 bits as Redis writes it: no plus, leading zero or space."""
+    if len(text) > _DIGITS_MAX + 1:
+        return False
+    digits = text[1:] if text.startswith(b"-") else text
+    if not digits.isdigit() or (digits[0] == _ZERO and len(text) > 1):
+        return False
+    return len(digits) < _DIGITS_MAX or _LOWEST <= int(text) < -_LOWEST
+
+
 def encode(member: bytes) -> bytes:
-    """Return the bytes of an integer; b"" if the member is not one of 64 bits as Redis writes it."""
-    digits = member[1:] if member[:1] == b"-" else member
-    if not digits.isdigit() or len(digits) > _DIGITS_MAX or (digits[0] == _ZERO and len(member) > 1):
-        return b""
-    integer = int(member) - _LOWEST
-    return integer.to_bytes(INTEGER_BYTES, "big") if 0 <= integer < 1 << 64 else b""
+    """Return the bytes of an integer; b"" if the member is none (`is_integer`)."""
+    return (int(member) - _LOWEST).to_bytes(INTEGER_BYTES, "big") if is_integer(member) else b""
 
 
 def decode(integers: bytes) -> list[bytes]:

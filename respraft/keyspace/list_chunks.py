@@ -4,7 +4,6 @@ A chunk does not say how many elements it has; its owner knows that. These funct
 because Python objects for all elements cost far more than one push or pop.
 """
 
-import struct
 from typing import Final
 
 from respraft.keyspace import intset
@@ -18,14 +17,15 @@ _SHORT_MAX: Final = 0xFFFF
 _INTEGER_LENGTH_MAX: Final = 20
 _NINE: Final = ord("9")
 
-_length: Final = struct.Struct(">I").pack
-
 
 def pack(elements: list[bytes]) -> bytes:
     """Return a chunk with these elements."""
+    if len(elements) == 1:
+        return _length(len(elements[0])) + elements[0]
     parts: list[bytes] = []
     for element in elements:
-        parts += (_length(len(element)), element)
+        parts.append(_length(len(element)))
+        parts.append(element)
     return b"".join(parts)
 
 
@@ -82,7 +82,7 @@ def listpack_bytes(elements: list[bytes]) -> int:
     total = 0
     for element in elements:
         length = len(element)
-        if 0 < length <= _INTEGER_LENGTH_MAX and element[0] <= _NINE and intset.encode(element):
+        if 0 < length <= _INTEGER_LENGTH_MAX and element[0] <= _NINE and intset.is_integer(element):
             total += _integer_bytes(int(element))
         elif length < 64:
             total += length + 2
@@ -97,6 +97,10 @@ def _integer_bytes(number: int) -> int:
         return 2
     bits = (~number if number < 0 else number).bit_length()
     return 3 if bits < 13 else 4 if bits < 16 else 5 if bits < 24 else 6 if bits < 32 else 10
+
+
+def _length(length: int) -> bytes:
+    return length.to_bytes(LENGTH_BYTES, "big")
 
 
 def _length_before(chunk: bytes, at: int) -> int:

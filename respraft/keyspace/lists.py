@@ -26,6 +26,8 @@ from itertools import islice
 from typing import ClassVar, Final, TypeAlias
 
 from respraft.keyspace import list_chunks
+from respraft.keyspace.byte_strings import BYTE, total_length, uint64_at
+from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.list_chunks import LENGTH_BYTES, listpack_bytes
 from respraft.keyspace.rank_index import PAGE_PARTS_MAX, Place, RankIndex
@@ -61,7 +63,8 @@ PAGE_WORK: Final = 30
 _EMPTY: Final = b"\0"
 _QUICKLIST: Final = b"\xff"
 _UNWEIGHED: Final = -1
-_head: Final = struct.Struct(">QQQ")
+_HEAD_BYTES: Final = 24
+_encode_head: Final = struct.Struct(">QQQ").pack
 _form: Final = struct.Struct(">?q")
 _number: Final = struct.Struct(">Q").pack
 
@@ -73,43 +76,25 @@ def spend_nothing(_work: int) -> None:
     """Allow any work."""
 
 
-class List:
+class List(Value):
     TYPE: ClassVar[int] = LIST
 
-    __slots__ = (
-        "_bytes",
-        "_content",
-        "_counts",
-        "_database",
-        "_next",
-        "_quicklist",
-        "_rows",
-        "_size",
-        "_weight",
-        "collection",
-        "record",
-    )
+    __slots__ = ("_bytes", "_content", "_counts", "_next", "_quicklist", "_rows", "_size", "_weight")
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
-        """Open a list.
-
-        Args:
-            database: The database of the key.
-            collection: The number of its rows, or 0.
-            value: What the record has; b"" for a new one.
-        """
-        self._database = database
-        self.collection = collection
-        """The number of its rows; 0 while the record has everything."""
-        self.record: bytes | None = None
+        super().__init__(database, collection, value)
         self._size = 0
         self._weight = _UNWEIGHED
         if collection:
-            self._content = value[: _head.size]
-            self._size, self._bytes, self._next = _head.unpack_from(value)
+            self._content = value[:_HEAD_BYTES]
+            self._size, self._bytes, self._next = (
+                uint64_at(value, 0),
+                uint64_at(value, 8),
+                uint64_at(value, 16),
+            )
             self._quicklist = database.settings.listpacks
             if len(value) > len(self._content):
-                self._quicklist, self._weight = _form.unpack_from(value, _head.size)
+                self._quicklist, self._weight = _form.unpack_from(value, _HEAD_BYTES)
             self._open_rows()
         else:
             self._quicklist = value.startswith(_QUICKLIST)
@@ -156,12 +141,12 @@ class List:
         if self.collection:
             self._push_rows(elements, front=front)
             return
-        added = list_chunks.pack(elements[::-1] if front else elements)
+        added = _packed_in_order(elements, front=front)
         value = self._content
         size = self._size + len(elements)
         if size <= CHUNK_ELEMENTS_MAX and len(value) + len(added) <= CHUNK_BYTES_MAX:
             self._size = size
-            self._content = bytes((size,)) + (added + value[1:] if front else value[1:] + added)
+            self._content = BYTE[size] + (added + value[1:] if front else value[1:] + added)
         elif front:
             self._fill(elements[::-1] + list_chunks.unpack(value, 1))
         else:
@@ -172,7 +157,7 @@ class List:
         popped: list[bytes] = []
         while len(popped) < count and self._size:
             elements = self._pop_chunk(count - len(popped), front=front)
-            self._database.budget.hold(sum(map(len, elements)))
+            self._database.budget.hold(total_length(elements))
             popped += elements
         self._shrink()
         return popped
@@ -315,7 +300,7 @@ class List:
     def _before_growth(self, elements: list[bytes]) -> None:
         """Let a listpack become a quicklist if these elements do not fit."""
         if not self._quicklist and self._database.settings.listpacks:
-            self._quicklist = not self._is_within(1, len(elements), sum(map(len, elements)))
+            self._quicklist = not self._is_within(1, len(elements), total_length(elements))
 
     def _after_removal(self) -> None:
         """Let a quicklist become a listpack if it has shrunk to half a node."""
@@ -365,15 +350,15 @@ class List:
         """Do what `fill` does. The encoding stays."""
         self._weight = _UNWEIGHED
         self._size = len(elements)
-        self._bytes = sum(map(len, elements))
+        self._bytes = total_length(elements)
         if _fits(elements):
             self.collection = 0
-            self._content = bytes((self._size,)) + list_chunks.pack(elements)
+            self._content = BYTE[self._size] + list_chunks.pack(elements)
             return
         self.collection = self._database.create()
         self._next = 0
         self._open_rows()
-        groups = list(_groups(elements))
+        groups = _groups(elements)
         self._counts.create([self._new_chunk(group) for group in groups], list(map(len, groups)))
         self._describe()
 
@@ -399,9 +384,9 @@ class List:
         name = counts.name(place)
         chunk = self._chunk(name)
         groups = _groups(elements, counts.count(place), len(chunk))
-        group = next(groups)
+        group = groups.pop(0)
         if group:
-            added = list_chunks.pack(group[::-1] if front else group)
+            added = _packed_in_order(group, front=front)
             self._rows.put(name, added + chunk if front else chunk + added)
             counts.change(place, len(group))
         for group in groups:
@@ -410,7 +395,7 @@ class List:
                 place = page, part + 1
             counts.insert(place, self._new_chunk(group[::-1] if front else group), len(group))
         self._size += len(elements)
-        self._bytes += sum(map(len, elements))
+        self._bytes += total_length(elements)
         self._reweigh(elements, 1)
         self._describe()
 
@@ -507,9 +492,9 @@ class List:
         rest = chunk[cut:] if front else chunk[:cut]
         self._size -= count
         if counts is None:
-            self._content = bytes((self._size,)) + rest
+            self._content = BYTE[self._size] + rest
             return popped
-        self._bytes -= sum(map(len, popped))
+        self._bytes -= total_length(popped)
         self._reweigh(popped, -1)
         if rest:
             self._rows.put(name, rest)
@@ -535,7 +520,7 @@ class List:
             old = elements[start : start + removed]
             elements[start : start + removed] = added
             self._size += len(added) - removed
-            self._bytes += sum(map(len, added)) - sum(map(len, old))
+            self._bytes += total_length(added) - total_length(old)
             self._reweigh(added, 1)
             self._reweigh(old, -1)
             self._replace_chunk((page, part), name, elements, len(added) - removed)
@@ -621,30 +606,34 @@ class List:
 
     def _describe(self) -> None:
         self._bytes = max(self._bytes, 0)  # It may be an estimate.
-        self._content = _head.pack(self._size, self._bytes, self._next)
+        self._content = _encode_head(self._size, self._bytes, self._next)
+
+
+def _packed_in_order(pushed: list[bytes], *, front: bool) -> bytes:
+    """Pack elements in the order that they have in the list after they are pushed one by one."""
+    return list_chunks.pack(pushed[::-1] if front and len(pushed) > 1 else pushed)
 
 
 def _fits(elements: list[bytes]) -> bool:
     """Tell whether a chunk, or a record, may have these elements."""
-    size = sum(map(len, elements)) + LENGTH_BYTES * len(elements)
+    size = total_length(elements) + LENGTH_BYTES * len(elements)
     return len(elements) <= CHUNK_ELEMENTS_MAX and size < CHUNK_BYTES_MAX
 
 
-def _groups(elements: list[bytes], count: int = 0, size: int = 0) -> Iterator[list[bytes]]:
+def _groups(elements: list[bytes], count: int = 0, size: int = 0) -> list[list[bytes]]:
     """Divide elements among chunks.
 
     The first group goes to a chunk that already has `count` elements and `size` bytes; it may be empty.
     """
-    group: list[bytes] = []
+    groups: list[list[bytes]] = [[]]
     for element in elements:
         count += 1
         size += LENGTH_BYTES + len(element)
         if count > 1 and (count > CHUNK_ELEMENTS_MAX or size > CHUNK_BYTES_MAX):
-            yield group
-            group = []
+            groups.append([])
             count, size = 1, LENGTH_BYTES + len(element)
-        group.append(element)
-    yield group
+        groups[-1].append(element)
+    return groups
 
 
 def _halves(elements: list[bytes]) -> list[list[bytes]]:

@@ -8,6 +8,8 @@ order in which they were added. The members of a set are names without values.
 
 from typing import Final
 
+from respraft.keyspace.byte_strings import BYTE
+
 EMPTY: Final = b"\0"
 """No pairs."""
 
@@ -18,6 +20,9 @@ ABSENT: Final = -1
 """What `find` returns for a name that is not there."""
 
 _LENGTH_MAX: Final = 0xFFFF
+
+_WALKED_PAIRS_MAX: Final = 12
+"""Looking at each of so many names takes less time than a search in the bytes."""
 
 _SHORT: Final = [length.to_bytes(2, "big") for length in range(256)]
 """Encoded lengths. Encoding one would double the cost of a search."""
@@ -33,9 +38,16 @@ def find(packed: bytes, name: bytes) -> int:
     """Return the offset of a name's pair, or ABSENT."""
     if len(name) > _LENGTH_MAX:
         return ABSENT
+    at = 1
+    if packed[0] <= _WALKED_PAIRS_MAX:
+        while at < len(packed):
+            end = at + 2 + (packed[at] << 8 | packed[at + 1])
+            if end - at - 2 == len(name) and packed[at + 2 : end] == name:
+                return at
+            at = end + 2 + (packed[end] << 8 | packed[end + 1])
+        return ABSENT
     sought = encode_length(name) + name
     candidate = packed.find(sought, 1)
-    at = 1
     while candidate >= 0:
         # The same bytes may also lie inside another pair. Walk to the candidate to see whether a pair begins
         # there.
@@ -56,16 +68,15 @@ def value_at(packed: bytes, at: int) -> bytes:
 
 def append(packed: bytes, name: bytes, value: bytes) -> bytes:
     """Add a pair whose name is not there."""
-    return b"".join(
-        (bytes((packed[0] + 1,)), packed[1:], encode_length(name), name, encode_length(value), value)
-    )
+    count = BYTE[packed[0] + 1]
+    return b"%b%b%b%b%b%b" % (count, packed[1:], encode_length(name), name, encode_length(value), value)
 
 
 def replace(packed: bytes, at: int, value: bytes) -> bytes:
     """Give the pair at an offset another value."""
     at += 2 + (packed[at] << 8 | packed[at + 1])
     end = at + 2 + (packed[at] << 8 | packed[at + 1])
-    return b"".join((packed[:at], encode_length(value), value, packed[end:]))
+    return b"%b%b%b%b" % (packed[:at], encode_length(value), value, packed[end:])
 
 
 def replace_start(packed: bytes, at: int, start: bytes) -> bytes:
@@ -78,7 +89,7 @@ def remove(packed: bytes, at: int) -> bytes:
     """Remove the pair at an offset."""
     end = at + 2 + (packed[at] << 8 | packed[at + 1])
     end += 2 + (packed[end] << 8 | packed[end + 1])
-    return b"".join((bytes((packed[0] - 1,)), packed[1:at], packed[end:]))
+    return b"%b%b%b" % (BYTE[packed[0] - 1], packed[1:at], packed[end:])
 
 
 def move(packed: bytes, at: int, *, front: bool) -> bytes:

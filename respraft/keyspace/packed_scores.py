@@ -11,6 +11,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
+from respraft.keyspace.byte_strings import BYTE
 from respraft.keyspace.packed_pairs import encode_length
 
 SCORE_BYTES: Final = 8
@@ -117,21 +118,14 @@ def insert(packed: bytes, score: bytes, member: bytes) -> bytes:
         if other > score or (other == score and packed[start:following] > member):
             break
         at = following
-    parts = (
-        bytes((packed[0] + 1,)),
-        packed[_HEAD_BYTES:at],
-        score,
-        encode_length(member),
-        member,
-        packed[at:],
-    )
-    return b"".join(parts)
+    before, length = packed[_HEAD_BYTES:at], encode_length(member)
+    return b"%b%b%b%b%b%b" % (BYTE[packed[0] + 1], before, score, length, member, packed[at:])
 
 
 def remove(packed: bytes, at: int) -> bytes:
     """Remove the member whose score lies at an offset."""
     following = at + ENTRY_BYTES + (packed[at + 8] << 8 | packed[at + 9])
-    return bytes((packed[0] - 1,)) + packed[_HEAD_BYTES:at] + packed[following:]
+    return b"%b%b%b" % (BYTE[packed[0] - 1], packed[_HEAD_BYTES:at], packed[following:])
 
 
 def position(packed: bytes, at: int) -> int:

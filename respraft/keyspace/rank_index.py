@@ -21,6 +21,7 @@ from collections.abc import Iterator
 from itertools import accumulate
 from typing import Final, TypeAlias
 
+from respraft.keyspace.byte_strings import BYTE, uint32_at
 from respraft.keyspace.rows import Rows
 
 COUNT_MAX: Final = 255
@@ -41,7 +42,7 @@ sequence may move it."""
 
 
 class RankIndex:
-    __slots__ = ("_prefix", "_rows")
+    __slots__ = ("_pages_key", "_prefix", "_rows")
 
     def __init__(self, rows: Rows, prefix: bytes) -> None:
         """Open a sequence.
@@ -52,6 +53,7 @@ class RankIndex:
         """
         self._rows = rows
         self._prefix = prefix
+        self._pages_key = prefix + b"p"
 
     def create(self, names: list[bytes], counts: list[int]) -> None:
         """Make the sequence. There is at least one part, and there was no sequence before."""
@@ -147,7 +149,7 @@ class RankIndex:
 
     def pages(self) -> int:
         """Return the number of pages."""
-        return len(self._row(b"p")) // 8
+        return len(self._pages()) // 8
 
     def parts(self, page: int) -> tuple[list[bytes], list[int]]:
         """Return the names of the parts of a page, and their numbers of elements."""
@@ -158,14 +160,18 @@ class RankIndex:
 
     def change(self, place: Place, difference: int) -> int:
         """Add to the number of elements of a part, and return the new number."""
-        page, part = place
-        pages = self._row(b"p")
-        key = b"c" + pages[4 * page : 4 * page + 4]
-        counts = self._row(key)
-        count = counts[part] + difference
-        self._rows.put(self._prefix + key, counts[:part] + count.to_bytes(1, "big") + counts[part + 1 :])
-        self._rows.put(self._prefix + b"p", _with_more(pages, page, difference))
+        pages = self._pages()
+        count = self._add_to_part(pages, place, difference)
+        self._rows.put(self._pages_key, _with_more(pages, place[0], difference))
         return count
+
+    def transfer(self, source: Place, target: Place) -> int:
+        """Count an element of one part for another part. Return how many that one has now."""
+        pages = self._pages()
+        self._add_to_part(pages, source, -1)
+        if source[0] != target[0]:
+            self._rows.put(self._pages_key, _with_more(_with_more(pages, source[0], -1), target[0], 1))
+        return self._add_to_part(pages, target, 1)
 
     def rename(self, place: Place, name: bytes) -> None:
         """Give a part another name."""
@@ -283,22 +289,32 @@ class RankIndex:
 
     def _all_pages(self) -> tuple[list[int], list[int], list[bytes]]:
         """Return number, elements and first name of each page."""
-        row = self._row(b"p")
+        row = self._pages()
         integers = list(struct.unpack(f">{len(row) // 4}I", row))
         pages = len(integers) // 2
         return integers[:pages], integers[pages:], _names(self._row(b"f"))
 
     def _number(self, page: int) -> bytes:
-        return self._row(b"p")[4 * page : 4 * page + 4]
+        return self._pages()[4 * page : 4 * page + 4]
 
     def _sums(self) -> tuple[int, ...]:
         """Return the number of elements of each page."""
-        row = self._row(b"p")
+        row = self._pages()
         pages = len(row) // 8
         return struct.unpack_from(f">{pages}I", row, 4 * pages)
 
+    def _add_to_part(self, pages: bytes, place: Place, difference: int) -> int:
+        """Change the count of a part, and not that of its page. Return the new count."""
+        page, part = place
+        key = self._page_key(b"c", pages, page)
+        counts = self._stored(key)
+        count = counts[part] + difference
+        assert 0 <= count <= COUNT_MAX, "a count has one byte"
+        self._rows.put(key, b"%b%b%b" % (counts[:part], BYTE[count], counts[part + 1 :]))
+        return count
+
     def _add_to_page(self, page: int, difference: int) -> None:
-        self._put(b"p", _with_more(self._row(b"p"), page, difference))
+        self._put(b"p", _with_more(self._pages(), page, difference))
 
     def _name_page(self, page: int, name: bytes) -> None:
         self._put(b"f", _spliced(self._row(b"f"), page, 1, name))
@@ -317,18 +333,22 @@ class RankIndex:
         self._put(b"c" + number, counts)
 
     def _row(self, key: bytes) -> bytes:
-        value = self._rows.get(self._prefix + key)
-        assert value is not None, "the sequence has not been created"
+        return self._stored(self._prefix + key)
+
+    def _pages(self) -> bytes:
+        return self._stored(self._pages_key)
+
+    def _stored(self, key: bytes) -> bytes:
+        value = self._rows.get(key)
+        assert value is not None, "a row of the sequence is missing"
         return value
 
     def _page_row(self, kind: bytes, page: int) -> bytes:
         """Return the names or the counts of a page."""
-        rows, prefix = self._rows, self._prefix
-        pages = rows.get(prefix + b"p")
-        assert pages is not None, "the sequence has not been created"
-        value = rows.get(prefix + kind + pages[4 * page : 4 * page + 4])
-        assert value is not None, "a page is missing"
-        return value
+        return self._stored(self._page_key(kind, self._pages(), page))
+
+    def _page_key(self, kind: bytes, pages: bytes, page: int) -> bytes:
+        return b"%b%b%b" % (self._prefix, kind, pages[4 * page : 4 * page + 4])
 
     def _put(self, key: bytes, value: bytes) -> None:
         self._rows.put(self._prefix + key, value)
@@ -337,12 +357,7 @@ class RankIndex:
 def _with_more(pages: bytes, page: int, difference: int) -> bytes:
     """Return the row about pages with another number of elements for one of them."""
     at = len(pages) // 2 + 4 * page
-    return pages[:at] + (_integer(pages, at) + difference).to_bytes(4, "big") + pages[at + 4 :]
-
-
-def _integer(row: bytes, at: int) -> int:
-    """Return the integer of 4 bytes at an offset. Once compiled, this is faster than `int.from_bytes`."""
-    return row[at] << 24 | row[at + 1] << 16 | row[at + 2] << 8 | row[at + 3]
+    return b"%b%b%b" % (pages[:at], (uint32_at(pages, at) + difference).to_bytes(4, "big"), pages[at + 4 :])
 
 
 # Names lie in a row as: number of names (2), where each name ends (4 each), all names.
@@ -389,8 +404,8 @@ def _spliced(packed: bytes, position: int, removed: int, name: bytes | None) -> 
 def _name(packed: bytes, position: int) -> bytes:
     first = 2 + 4 * (packed[0] << 8 | packed[1])
     at = 4 * position + 2
-    start = _integer(packed, at - 4) if position else 0
-    return packed[first + start : first + _integer(packed, at)]
+    start = uint32_at(packed, at - 4) if position else 0
+    return packed[first + start : first + uint32_at(packed, at)]
 
 
 def _find(packed: bytes, key: bytes) -> int:

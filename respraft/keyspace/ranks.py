@@ -121,10 +121,13 @@ class Ranks:
 
     def move(self, old: bytes, new: bytes) -> None:
         """Count the new row in place of one that was deleted."""
-        place = self._counts.find(old)
-        if place == (0, 0) or place != self._counts.find(new):
-            self.discard(old)
+        counts = self._counts
+        source, target = counts.find(old), counts.find(new)
+        if target == (0, 0) or (source != target and counts.count(source) <= PART_ROWS_MIN):
+            self.discard(old)  # A part may go, or the first one may get another name.
             self.add(new)
+        elif source != target and counts.transfer(source, target) > PART_ROWS_MAX:
+            self._split(target)
 
     def __len__(self) -> int:
         return self._counts.total()

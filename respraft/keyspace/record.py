@@ -31,6 +31,8 @@ from operator import add
 from typing import Final
 from zlib import crc32
 
+from respraft.keyspace.byte_strings import BYTE, uint64_at
+
 DATABASES: Final = 16
 """SELECT 0 to 15, as Redis has by default."""
 
@@ -105,12 +107,8 @@ _EXPIRY_END: Final = 17
 plain_header: Final = struct.Struct(">BQ").pack
 """Type and revision -> the header of a record without an expire time."""
 
-_plain: Final = struct.Struct(">BQ")
 _expiring: Final = struct.Struct(">BQQ")
 _two_longs: Final = struct.Struct(">QQ")
-_long: Final = struct.Struct(">Q").pack
-_long_at: Final = struct.Struct(">Q").unpack_from
-_place: Final = struct.Struct(">I").pack
 
 
 class Record:
@@ -137,8 +135,8 @@ def encode_record(kind: int, expire_at: int, revision: int, value: bytes, refere
     if kind & _TYPE == HASH:
         kind |= value[0] & PARTS_EXPIRE
     if expire_at:
-        return _expiring.pack(kind | HAS_TTL, revision, expire_at) + reference + value
-    return plain_header(kind, revision) + reference + value
+        return b"%b%b%b%b%b" % (BYTE[kind | HAS_TTL], _long(revision), _long(expire_at), reference, value)
+    return b"%b%b%b%b" % (BYTE[kind], _long(revision), reference, value)
 
 
 def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list[int] | None) -> list[bytes]:
@@ -158,19 +156,8 @@ def encode_strings(revisions: Sequence[int], values: list[bytes], expiries: list
 
 def decode_record(stored: bytes) -> Record:
     """Decode what `encode_record` built."""
-    flags = stored[0]
-    expire_at = NO_EXPIRE_TIME
-    start = VALUE_AT
-    if flags & HAS_TTL:
-        kind, revision, expire_at = _expiring.unpack_from(stored)
-        start = _EXPIRY_END
-    else:
-        kind, revision = _plain.unpack_from(stored)
-    kind &= _TYPE
-    if not flags & HAS_REFERENCE:
-        return Record(kind, expire_at, revision, b"", stored[start:])
-    end = start + _REFERENCE_BYTES
-    return Record(kind, expire_at, revision, stored[start:end], stored[end:])
+    value = stored[value_start(stored) :]
+    return Record(type_of(stored), expiry_of(stored), revision_in(stored), reference_of(stored), value)
 
 
 def type_of(stored: bytes) -> int:
@@ -180,12 +167,12 @@ def type_of(stored: bytes) -> int:
 
 def revision_in(stored: bytes) -> int:
     """Return the revision of a record."""
-    return _long_in(stored, 1)
+    return uint64_at(stored, 1)
 
 
 def expiry_of(stored: bytes) -> int:
     """Return the expire time of a record, or NO_EXPIRE_TIME."""
-    return _long_in(stored, VALUE_AT) if stored[0] & HAS_TTL else NO_EXPIRE_TIME
+    return uint64_at(stored, VALUE_AT) if stored[0] & HAS_TTL else NO_EXPIRE_TIME
 
 
 def parts_expiry_of(stored: bytes) -> int:
@@ -216,7 +203,7 @@ def reference_of(stored: bytes) -> bytes:
 
 def number_of(stored: bytes) -> int:
     """Return the number in the reference of a record; 0 if it has none."""
-    return _long_in(stored, value_start(stored) - 8) if stored[0] & HAS_REFERENCE else 0
+    return uint64_at(stored, value_start(stored) - 8) if stored[0] & HAS_REFERENCE else 0
 
 
 def value_start(stored: bytes) -> int:
@@ -230,8 +217,9 @@ def encode_length(length: int) -> bytes:
     return _long(length)
 
 
-encode_number: Final = _long
-"""Returns the number of a large value, as references and prefixes have it."""
+def encode_number(number: int) -> bytes:
+    """Return the number of a large value, as references and prefixes have it."""
+    return _long(number)
 
 
 def refer(kind: bytes, number: int) -> bytes:
@@ -280,15 +268,21 @@ def index_rows(placed_key: bytes, record: bytes | None) -> dict[bytes, bytes]:
     rows: dict[bytes, bytes] = {}
     if record is None or not record[0] & EXPIRES:
         return rows
-    expire_at = expiry_of(record) or NEVER
-    if expire_at != NEVER:
-        rows[index_key(expire_at, placed_key)] = reference_of(record)
-    parts_expiry = parts_expiry_of(record)
-    if parts_expiry < expire_at:
-        rows[index_key(parts_expiry, placed_key)] = PARTS
+    if record[0] & HAS_TTL:
+        rows[record[VALUE_AT:_EXPIRY_END] + placed_key] = reference_of(record)
+    if record[0] & PARTS_EXPIRE and parts_expiry_of(record) < (expiry_of(record) or NEVER):
+        rows[index_key(parts_expiry_of(record), placed_key)] = PARTS
     if record[0] & IMPORTED:
         return {entry: IMPORT_MARK + record[1:VALUE_AT] + value for entry, value in rows.items()}
     return rows
+
+
+def expire_alike(old: bytes, record: bytes) -> bool:
+    """Tell whether two records surely have the same `index_rows`: the same TTL and reference, and no more."""
+    if old[0] != record[0] or old[0] & (PARTS_EXPIRE | IMPORTED):
+        return False
+    end = value_start(old)
+    return old[VALUE_AT:end] == record[VALUE_AT:end]
 
 
 def index_reference(value: bytes) -> bytes:
@@ -303,7 +297,7 @@ def imported_at(value: bytes) -> int:
 
 def index_expiry(entry: bytes) -> int:
     """Return the expire time in a key of the expiry index."""
-    return _long_in(entry, 0)
+    return uint64_at(entry, 0)
 
 
 def index_placed(entry: bytes) -> bytes:
@@ -337,6 +331,9 @@ def decode_counts(stored: bytes | None) -> tuple[int, int]:
     return (0, 0) if stored is None else _two_longs.unpack(stored)
 
 
-def _long_in(stored: bytes, at: int) -> int:
-    number: int = _long_at(stored, at)[0]
-    return number
+def _long(number: int) -> bytes:
+    return number.to_bytes(8, "big")
+
+
+def _place(place: int) -> bytes:
+    return place.to_bytes(PLACE_BYTES, "big")

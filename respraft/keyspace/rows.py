@@ -42,6 +42,9 @@ RANGE_ROWS_MIN: Final = 1000
 """So many rows are worth deleting as one range. RocksDB deletes a range quickly, but each one that is not
 compacted yet makes reads slower."""
 
+SHORT_JOURNAL: Final = 64
+"""A journal with fewer changes takes each copy of a row, unless the row is large."""
+
 FORGOTTEN: Final = -1
 """The mark of a command whose changes the journal no longer has (`Keyspace.forget_journal`)."""
 
@@ -325,7 +328,7 @@ class Rows:
         created = before is not UNKNOWN and key in recent.created
         if recent.blanks and value is not None and (before is None or before is UNKNOWN):
             recent.note_row(key)
-        if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key):
+        if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key, len(before)):
             self._journal.append((self, key, before, created))
         if before is UNKNOWN:
             read = self._read.take(key)
@@ -615,13 +618,15 @@ class Rows:
         self._journal.append(_Changes(self, self._recent, keys))
         self._recent.expect(len(keys))
 
-    def _needs_copy(self, key: bytes) -> bool:
+    def _needs_copy(self, key: bytes, size: int) -> bool:
         """Tell whether the journal must get the old value of a row, as its next change.
 
         One copy for each running command is enough to undo it. So this frees the copy of a command that has
-        ended, and a transaction that changes a row 100,000 times keeps two copies.
+        ended, and a transaction that changes a row 100,000 times keeps few copies.
         """
         journal, marks, copies = self._journal, self._tally.marks, self._recent.copies
+        if len(journal) < SHORT_JOURNAL and size <= LARGE_ROW_BYTES:
+            return True
         kept: list[int] = []
         end, last_depth = len(journal), -1
         for position in copies.get(key, ()):

@@ -77,7 +77,7 @@ class Scripts:
         """Return the text of a script, or None."""
         rows = self._data.collections.get(self._loaded) or self._data.rows(_LOADED_ROWS)
         text = rows.get(name)
-        return text if text is not None else next(iter(self._sent.values(name)), None)
+        return text if text is not None else self._sent.newest(name)
 
     def load(self, name: bytes, text: bytes, revision: int) -> bool:
         """Keep a script until `clear`. Return False if there is no room for it."""

@@ -15,6 +15,8 @@ from itertools import takewhile
 from typing import ClassVar, Final
 
 from respraft.keyspace import intset, packed_pairs
+from respraft.keyspace.byte_strings import BYTE
+from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.intset import INTEGER_BYTES
 from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, LISTPACK_MAX, MemberRows
@@ -43,23 +45,13 @@ _LISTPACK: Final = 2
 _ENCODINGS: Final = (b"intset", b"hashtable", b"listpack")
 
 
-class Set:
+class Set(Value):
     TYPE: ClassVar[int] = SET
 
-    __slots__ = ("_database", "_elements", "_flags", "_packed", "collection", "record")
+    __slots__ = ("_elements", "_flags", "_packed")
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
-        """Open a set.
-
-        Args:
-            database: The database of the key.
-            collection: The number of its rows, or 0.
-            value: What the record has; b"" for a new one.
-        """
-        self._database = database
-        self.collection = collection
-        """The number of its rows; 0 while the record has everything."""
-        self.record: bytes | None = None
+        super().__init__(database, collection, value)
         self._flags = value[0] if value else _INTSET
         self._packed = value[1:]
         if collection:
@@ -68,7 +60,7 @@ class Set:
     @property
     def value(self) -> bytes:
         """Return what the record must have. Every change of the set changes this."""
-        return bytes((self._flags,)) + (self._elements.head() if self.collection else self._packed)
+        return BYTE[self._flags] + (self._elements.head() if self.collection else self._packed)
 
     def __len__(self) -> int:
         if self.collection:

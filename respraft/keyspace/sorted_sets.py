@@ -22,6 +22,8 @@ from operator import itemgetter
 from typing import ClassVar, Final
 
 from respraft.keyspace import packed_scores as scores
+from respraft.keyspace.byte_strings import uint64_at
+from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, LISTPACK_MAX, scan_rows, values_of
 from respraft.keyspace.packed_scores import ABSENT, ENTRY_BYTES, SCORE_BYTES, decode_score, encode_score
@@ -52,44 +54,21 @@ _SKIPLIST: Final = b"\1"
 
 _LISTPACK: Final = b"\0"
 _COUNTS: Final = b"\0\0"
-_head: Final = struct.Struct(">cQQ")
+_encode_head: Final = struct.Struct(">cQQ").pack
 
 
-class SortedSet:
+class SortedSet(Value):
     TYPE: ClassVar[int] = SORTED_SET
 
-    __slots__ = (
-        "_bytes",
-        "_database",
-        "_flags",
-        "_members",
-        "_orders",
-        "_packed",
-        "_ranks",
-        "_size",
-        "collection",
-        "record",
-        "value",
-    )
+    __slots__ = ("_bytes", "_flags", "_members", "_orders", "_packed", "_ranks", "_size", "_value")
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
-        """Open a sorted set.
-
-        Args:
-            database: The database of the key.
-            collection: The number of its rows, or 0.
-            value: What the record has; b"" for a new one.
-        """
-        self._database = database
-        self.collection = collection
-        """The number of its rows; 0 while the record has everything."""
-        self.record: bytes | None = None
-        self.value = value
-        """What the record must have. Every change of the sorted set changes this."""
+        super().__init__(database, collection, value)
+        self._value = value
         self._size = self._bytes = 0
         self._packed = b"\0"
         if collection:
-            self._flags, self._size, self._bytes = _head.unpack(value)
+            self._flags, self._size, self._bytes = value[:1], uint64_at(value, 1), uint64_at(value, 9)
             self._open_rows()
             if self._size > LISTPACK_MAX and database.settings.listpacks:
                 self._flags = _SKIPLIST
@@ -98,6 +77,11 @@ class SortedSet:
             self._packed = value[1:]
         else:
             self._flags = _LISTPACK
+
+    @property
+    def value(self) -> bytes:
+        """Return what the record must have. Every change of the sorted set changes this."""
+        return self._value
 
     def __len__(self) -> int:
         return self._size if self.collection else self._packed[0]
@@ -139,11 +123,7 @@ class SortedSet:
 
     def put(self, member: bytes, score: float) -> float | None:
         """Add a member or change its score. Return the old score, None for a new member."""
-        new = encode_score(score)
-        if self.collection:
-            old = self._put_row(member, new)
-        else:
-            old = self._put_packed(member, new)
+        old = self._put(member, encode_score(score))
         return None if old is None else decode_score(old)
 
     def remove(self, member: bytes) -> bool:
@@ -166,7 +146,7 @@ class SortedSet:
             self._shrink()
         else:
             self._packed = scores.remove(self._packed, scores.find(self._packed, member))
-            self.value = self._flags + self._packed
+            self._value = self._flags + self._packed
 
     def pop(self, count: int, *, lowest: bool, bulk: bool = False) -> list[bytes]:
         """Remove the first `count` members, or the last ones, and return their entries.
@@ -196,8 +176,9 @@ class SortedSet:
         for at in range(len(members)):
             if self.collection and len(members) - at >= MANY:
                 return changed + self._put_rows(dict(zip(members[at:], scores[at:], strict=True)))
-            old = self.put(members[at], scores[at])
-            changed += old is not None and old != scores[at]
+            new = encode_score(scores[at])
+            old = self._put(members[at], new)
+            changed += old is not None and old != new
         return changed
 
     def remove_many(self, members: list[bytes]) -> int:
@@ -247,7 +228,7 @@ class SortedSet:
     def clear(self) -> None:
         """Remove all members, however many they are. The rows go with the key."""
         self.collection = 0
-        self.value = b""
+        self._value = b""
         self._packed = b"\0"
         self._flags = _LISTPACK
 
@@ -351,7 +332,7 @@ class SortedSet:
         if len(entries) <= PACKED_MEMBERS_MAX and size + ENTRY_BYTES * len(entries) < PACKED_BYTES_MAX:
             self.collection = 0
             self._packed = scores.pack(entries)
-            self.value = self._flags + self._packed
+            self._value = self._flags + self._packed
             return
         self.collection = self._database.create()
         self._open_rows()
@@ -371,6 +352,10 @@ class SortedSet:
         ):
             self._flags = _SKIPLIST
 
+    def _put(self, member: bytes, score: bytes) -> bytes | None:
+        """Do what `put` does, with encoded scores."""
+        return self._put_row(member, score) if self.collection else self._put_packed(member, score)
+
     def _put_packed(self, member: bytes, score: bytes) -> bytes | None:
         packed = self._packed
         at = scores.find(packed, member)
@@ -384,7 +369,7 @@ class SortedSet:
             self._choose_encoding(len(member), packed[0] + 1)
         if packed[0] < PACKED_MEMBERS_MAX and len(packed) + ENTRY_BYTES + len(member) <= PACKED_BYTES_MAX:
             self._packed = packed = scores.insert(packed, score, member)
-            self.value = self._flags + packed
+            self._value = self._flags + packed
         else:
             self._fill([*scores.unpack(packed), score + member])
         return old
@@ -403,8 +388,9 @@ class SortedSet:
             self._bytes += len(member)
             self._choose_encoding(len(member), self._size)
         else:
-            self._orders.delete(old + member)
-            self._ranks.move(old + member, new)
+            entry = old + member
+            self._orders.delete(entry)
+            self._ranks.move(entry, new)
         self._describe()
         return old
 
@@ -465,7 +451,7 @@ class SortedSet:
         self._ranks = Ranks(self._orders, self._orders, _COUNTS)
 
     def _describe(self) -> None:
-        self.value = _head.pack(self._flags, self._size, self._bytes)
+        self._value = _encode_head(self._flags, self._size, self._bytes)
 
 
 _FIRST: Final = itemgetter(0)

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from respraft.keyspace import intset
+from respraft.keyspace.byte_strings import BYTE, total_length, uint32_at, uint64_at
 from respraft.keyspace.settings import Settings
 
 SIZE_MAX: Final = 64 << 10
@@ -54,10 +55,7 @@ _LISTPACK_BYTES: Final = 7
 _SMALL_INTEGER_BYTES: Final = 2
 """What a number from 0 to 127 takes in a listpack."""
 
-_BYTES: Final = [bytes((number,)) for number in range(256)]
-
 _head: Final = struct.Struct(">16sHHI")
-_two_longs: Final = struct.Struct(">QQ")
 
 
 def create(entry_id: bytes, fields: list[bytes]) -> bytes:
@@ -74,34 +72,27 @@ def create(entry_id: bytes, fields: list[bytes]) -> bytes:
 
 def append(node: bytes, entry_id: bytes, fields: list[bytes]) -> bytes:
     """Add an entry after all others."""
-    first, live, count, size = _head.unpack_from(node)
+    first, live, count, size = first_id(node), live_entries(node), _all_entries(node), _size(node)
     names, values = fields[::2], fields[1::2]
     packed_names = _pack(names)
     size += _SMALL_INTEGER_BYTES + _distance_size(first, entry_id) + _fields_size(values)
     form = _stored_id_length(first, entry_id)
     stored_id = entry_id[ID_BYTES - form :]
-    if node.startswith(packed_names, _NAMES_AT):
+    if node[_NAMES_AT : _NAMES_AT + len(packed_names)] == packed_names:
         packed_names = b""
         size += _integer_size(len(names) + 3)
     else:
         form |= _OTHER_NAMES
         size += _fields_size(names) + _integer_size(len(names)) + _integer_size(2 * len(names) + 4)
     head = _head.pack(first, live + 1, count + 1, size)
-    return b"".join((head, node[_NAMES_AT:], _BYTES[form], stored_id, packed_names, _pack(values)))
+    return b"%b%b%b%b%b%b" % (head, node[_NAMES_AT:], BYTE[form], stored_id, packed_names, _pack(values))
 
 
 def is_full(node: bytes, settings: Settings, fields: list[bytes]) -> bool:
-    """Tell whether an entry with these names and values needs another node.
-
-    XADD calls this. Compiled code reads single bytes faster than it calls `struct`.
-    """
-    size = node[20] << 24 | node[21] << 16 | node[22] << 8 | node[23]
-    for string in fields:
-        size += len(string)
-    if size >= min(settings.stream_node_max_bytes or SIZE_MAX, SIZE_MAX):
+    """Tell whether an entry with these names and values needs another node."""
+    if _size(node) + total_length(fields) >= min(settings.stream_node_max_bytes or SIZE_MAX, SIZE_MAX):
         return True
-    count = node[18] << 8 | node[19]  # Deleted entries count.
-    return 0 < settings.stream_node_max_entries <= count
+    return 0 < settings.stream_node_max_entries <= _all_entries(node)
 
 
 def first_id(node: bytes) -> bytes:
@@ -129,7 +120,16 @@ def last_id(node: bytes) -> bytes:
 
 def live_entries(node: bytes) -> int:
     """Return how many entries are not deleted."""
-    return int.from_bytes(node[16:18], "big")
+    return node[16] << 8 | node[17]
+
+
+def _all_entries(node: bytes) -> int:
+    """Return how many entries there are, deleted ones included."""
+    return node[18] << 8 | node[19]
+
+
+def _size(node: bytes) -> int:
+    return uint32_at(node, 20)
 
 
 def entries(node: bytes, low: bytes, high: bytes, *, reverse: bool) -> Iterator[tuple[bytes, list[bytes]]]:
@@ -161,7 +161,7 @@ def delete_chosen(node: bytes, high: bytes, most: int, chooses: Callable[[bytes]
             break
         if chooses(entry_id):
             id_end = at + 1 + (node[at] & _ID_LENGTH)
-            parts.append(node[kept:at] + _BYTES[node[at] | _DELETED] + node[at + 1 : id_end])
+            parts.append(node[kept:at] + BYTE[node[at] | _DELETED] + node[at + 1 : id_end])
             kept = _entry_end(node, at)
     return _head.pack(first, live - len(parts), count, size) + b"".join(parts) + node[kept:]
 
@@ -291,7 +291,7 @@ def _pack(fields: list[bytes]) -> bytes:
 
 
 def _length(length: int) -> bytes:
-    return _BYTES[length] if length < _LONG else b"\xff" + length.to_bytes(4, "big")
+    return BYTE[length] if length < _LONG else b"\xff" + length.to_bytes(4, "big")
 
 
 def _unpack(node: bytes, at: int) -> list[bytes]:
@@ -314,9 +314,8 @@ def _stored_id_length(first: bytes, entry_id: bytes) -> int:
 
 def _distance_size(first: bytes, entry_id: bytes) -> int:
     """Return what the distance of an entry from the node's first id takes in a listpack."""
-    first_ms, first_sequence = _two_longs.unpack(first)
-    ms, sequence = _two_longs.unpack(entry_id)
-    return _integer_size(ms - first_ms) + _integer_size(sequence - first_sequence)
+    ms, sequence = uint64_at(entry_id, 0) - uint64_at(first, 0), uint64_at(entry_id, 8) - uint64_at(first, 8)
+    return _integer_size(ms) + _integer_size(sequence)
 
 
 def _integer_size(number: int) -> int:
@@ -341,7 +340,7 @@ def _fields_size(fields: list[bytes]) -> int:
     """Return what strings take in a listpack, which stores the digits of an integer as a number."""
     total = 0
     for string in fields:
-        if string and string[0] <= _NINE and intset.encode(string):
+        if string and string[0] <= _NINE and intset.is_integer(string):
             total += _integer_size(int(string))
         else:
             size = len(string)

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import ClassVar, Final
 
 from respraft.keyspace import stream_nodes as nodes
+from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows
@@ -43,36 +44,23 @@ UNKNOWN_COUNT: Final = -1
 _head: Final = struct.Struct(">QQ16s16s16s16sII")
 
 
-class Stream:
+class Stream(Value):
     TYPE: ClassVar[int] = STREAM
 
     __slots__ = (
-        "_database",
         "_front",
         "_last_group",
         "_node",
         "_stored_nodes",
         "added",
-        "collection",
         "first_id",
         "last_id",
         "length",
         "max_deleted_id",
-        "record",
     )
 
     def __init__(self, database: Database, collection: int, value: bytes) -> None:
-        """Open a stream.
-
-        Args:
-            database: The database of the key.
-            collection: The number of its rows, or 0.
-            value: What the record has; b"" for a new one.
-        """
-        self._database = database
-        self.collection = collection
-        """The number of its rows; 0 while the record has everything."""
-        self.record: bytes | None = None
+        super().__init__(database, collection, value)
         self.length = 0
         self.added = 0
         """How many entries were ever added. XSETID can change it."""

@@ -97,6 +97,8 @@ BY_NODE: Final[Table] = {
     "keyspace.keyspace.ROWS_AT_ONCE IDLE_MAPS_MAX": ((256, 32_000), (1, 32_000), (3, 70)),
     "keyspace.database.PREFETCH_KEYS": (256, 1, 3),
     "keyspace.database.PREFETCH_BYTES": (4 << 20, 0, 500),
+    "keyspace.packed_pairs._WALKED_PAIRS_MAX": (12, 0, 2),
+    "keyspace.rows.SHORT_JOURNAL": (0, 3, 64),
     "keyspace.rows.MAP_BYTES": (1000, 1, 5000),
     "keyspace.sorted_keys.PIECE_KEYS": (512, 1, 3),
     "server.clients.blocking.TRIES_MAX": (256, 1, 2),

@@ -22,6 +22,7 @@ FORMAT: Final = {
     "insertion_order._DIGEST_BYTES": "The width of a stored digest.",
     "list_chunks._INTEGER_LENGTH_MAX _NINE": "Properties of 64-bit integers and their digits.",
     "cursors._BUCKET_PLACES _HALF _UPPER": "The format of a cursor.",
+    "lists._HEAD_BYTES": "The length of a stored head.",
     "lists._UNWEIGHED": "A marker, not a size.",
     "hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",
     "intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",

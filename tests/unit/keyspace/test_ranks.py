@@ -163,3 +163,29 @@ def test_a_change_writes_little_however_many_keys_there_are() -> None:
     rows.put(b"k5", b"")
     ranks.add(b"k5")
     assert sum(len(value or b"") for value in rows.hand_over(StoreWrite()).rows.values()) < 1000
+
+
+@pytest.mark.interpreted("mypyc compiles the sizes of parts and pages into the code")
+def test_a_move_to_another_part_stores_the_rows_of_a_discard_and_an_add(monkeypatch):
+    for module, prefix, sizes in ((ranks, "PART_ROWS", (6, 8, 2)), (rank_index, "PAGE_PARTS", (3, 4, 2))):
+        for suffix, size in zip(("", "_MAX", "_MIN"), sizes, strict=True):
+            monkeypatch.setattr(module, prefix + suffix, size)
+    rng = random.Random(0)
+    keys = [b"k%03d" % number for number in range(100, 200)]
+    maps = [_rows(), _rows()]
+    moved, repeated = (Ranks(rows, rows, b"\0") for rows in maps)
+    for rows, counts in zip(maps, (moved, repeated), strict=True):
+        for key in keys:
+            rows.put(key, b"")
+        counts.create(keys)
+    for step in range(600):
+        old, new = keys.pop(rng.randrange(len(keys))), b"k%03d.%d" % (rng.randrange(300), step)
+        keys.append(new)
+        for rows in maps:
+            rows.put(new, b"")
+            rows.delete(old)
+        moved.move(old, new)
+        if not repeated._counts.find(old) == repeated._counts.find(new) != (0, 0):
+            repeated.discard(old)
+            repeated.add(new)
+        assert list(maps[0].items(high=b"k")) == list(maps[1].items(high=b"k"))
