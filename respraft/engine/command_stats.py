@@ -26,7 +26,7 @@ from respraft.engine.definition import Args, Definition
 from respraft.engine.key_stats import LargeCollections, Lookups
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.replica.columns import Columns
-from respraft.resp.errors import ReplyError
+from respraft.resp.replies import is_error
 from respraft.watchdog.activity import Activity
 
 BUCKETS: Final = 32
@@ -170,7 +170,7 @@ class Meter:
 
     def count_failure(self, definition: Definition, reply: object) -> None:
         """Count a call as failed if its reply is an error."""
-        if isinstance(reply, ReplyError):
+        if is_error(reply):
             self.of(definition.name).failed += 1
 
     def count_internal_error(self, place: str, error: Exception) -> None:
@@ -203,12 +203,12 @@ class Meter:
         calls, name = self._tentative_calls, definition.name
         calls[name] = calls.get(name, 0) + 1
         self.has_tentative = True
-        if isinstance(reply, ReplyError):
+        if is_error(reply):
             self.count_nested_failure(definition, reply)
 
     def count_nested_failure(self, definition: Definition, reply: object) -> None:
         """Do what `count_failure` does, tentatively."""
-        if isinstance(reply, ReplyError):
+        if is_error(reply):
             self._tentative_failures[definition.name] = self._tentative_failures.get(definition.name, 0) + 1
             self.has_tentative = True
 

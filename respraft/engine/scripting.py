@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 import msgspec
+from xxhash import xxh64_intdigest
 
 from respraft.compat import Compat
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
@@ -73,7 +74,6 @@ WORKER_LOG_LINES_MAX: Final = 1000
 _WRITE: Final = Kind.WRITE  # Python 3.11 is slow to find a member in its enum.
 _SHA_DIGITS: Final = 40
 _SEED_BITS: Final = 48
-_WORD: Final = (1 << 64) - 1
 
 _DENIALS: Final = {
     COMMAND: "can't run this command or subcommand",
@@ -381,10 +381,8 @@ class Scripting:
             return NO_SEED if self._is_speculative else ctx.random.getrandbits(_SEED_BITS)
         if not ctx.compat.seeds_each_script:
             return ctx.revision
-        # Seeds that are near each other give almost the same first number. So mix them, as SplitMix64 does.
-        mixed = ctx.revision * 0x9E3779B97F4A7C15 + self._scripts_begun & _WORD
-        mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 & _WORD
-        mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EB & _WORD
+        # Seeds that are near each other give almost the same first number. So hash them.
+        mixed: int = xxh64_intdigest(b"%d" % self._scripts_begun, ctx.revision)
         return mixed >> 64 - _SEED_BITS
 
     def _learn(self, name: bytes) -> None:

@@ -533,7 +533,7 @@ class State:
         A new string can double Lua's table of strings, which then takes less than the strings do. If that
         could reach the limit, the string is made here. Lua finds it when the function returns.
         """
-        size = self._memory_used(True) + len(text) + room
+        size = self.used() + len(text) + room
         if 2 * size < self._limit and not self.lacks_memory:
             return True
         if not self._fits(len(text) + room):
@@ -547,7 +547,7 @@ class State:
 
     def _fits(self, size: int) -> bool:
         """Tell whether Lua has so much memory left. If not, the run ends with OutOfMemory in any case."""
-        if self._memory_used(True) + size > self._limit:
+        if self.used() + size > self._limit:
             self.lacks_memory = True
         return not self.lacks_memory
 

@@ -207,6 +207,13 @@ def is_nil(reply: Reply) -> bool:
     return reply is None or isinstance(reply, NullArray)
 
 
+def is_error(reply: object) -> bool:
+    """Tell whether a reply is an error. `isinstance` is slow to say no, so the usual replies come first."""
+    if type(reply) is int or type(reply) is bytes or reply is OK or reply is None or type(reply) is list:
+        return False
+    return isinstance(reply, ReplyError)
+
+
 def size_of(reply: Reply) -> int:
     """Return the bytes of all strings in a reply. A string that repeats counts each time."""
     if type(reply) is bytes:
