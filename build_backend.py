@@ -40,7 +40,7 @@ __all__ = [
     "prepare_metadata_for_build_wheel",
 ]
 
-COMPILER = "mypy[mypyc]>=1.15"
+COMPILER = "mypy[mypyc]>=2.5"
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:

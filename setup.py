@@ -2,16 +2,21 @@
 pyproject.toml.
 
 The list has the modules that work for each command or batch. Their source is the same in both cases. These
-modules cannot be compiled (tests/project/test_build.py checks the first two):
+modules cannot be compiled (tests/project/test_build.py checks that):
 
 * Modules that define msgspec structs, because mypyc ignores the options of such a class (tags, `array_like`).
 * Modules whose classes are the base of an interpreted class.
-* Modules with the functions of commands. They must have the same result on every node, and mypyc has bugs:
-  version 2.4 raises SystemError for a slice of bytes that ends before it begins, which GETRANGE used.
+
+A command must have the same result on compiled and on interpreted nodes, and mypyc has bugs: version 2.4
+raises SystemError for a slice of bytes that ends before it begins. So only the most used commands are
+compiled, and tests/unit/commands/test_compiled.py compares both builds on each of them.
 
 mypyc turns a generator expression into a list. So a compiled module must not return one over rows: it would
 read and charge all of them, and a compiled node would differ from an interpreted one. It also turns
 an integer into a float to compare it with a `float`, which rounds above 2^53. With `int | float` it does not.
+
+In a function with a closure, mypyc 2.5 can release a variable that it has not set, as for
+`... or ctx.budget.is_nested` in SCAN. The C compiler reports "may be used uninitialized". Never silence that.
 """
 
 import os
@@ -21,11 +26,18 @@ from setuptools import setup
 
 MODULES: Final = (
     "respraft/checksum.py",
-    "respraft/commands/lists_compiled.py",
+    "respraft/commands/eval.py",
+    "respraft/commands/expiry.py",
+    "respraft/commands/hashes.py",
+    "respraft/commands/lists.py",
+    "respraft/commands/sorted_sets.py",
     "respraft/commands/stream_ids.py",
-    "respraft/commands/strings_compiled.py",
+    "respraft/commands/streams.py",
+    "respraft/commands/string_batches.py",
+    "respraft/commands/strings.py",
     "respraft/compat.py",
     "respraft/engine/acl_users.py",
+    "respraft/engine/arguments.py",
     "respraft/engine/batch.py",
     "respraft/engine/blocking.py",
     "respraft/engine/budget.py",
@@ -38,12 +50,14 @@ MODULES: Final = (
     "respraft/engine/executor.py",
     "respraft/engine/key_scan.py",
     "respraft/engine/key_stats.py",
+    "respraft/engine/numbers.py",
     "respraft/engine/outcomes.py",
     "respraft/engine/resolver.py",
     "respraft/engine/scripting.py",
     "respraft/engine/state_machine.py",
     "respraft/engine/table.py",
     "respraft/keyspace/budget.py",
+    "respraft/keyspace/byte_strings.py",
     "respraft/keyspace/collection.py",
     "respraft/keyspace/cursors.py",
     "respraft/keyspace/database.py",
@@ -76,6 +90,7 @@ MODULES: Final = (
     "respraft/keyspace/stream_spans.py",
     "respraft/keyspace/streams.py",
     "respraft/keyspace/strings.py",
+    "respraft/keyspace/unix_time.py",
     "respraft/keyspace/write_buffer.py",
     "respraft/lua/interpreter.py",
     "respraft/lua/state.py",

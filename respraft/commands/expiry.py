@@ -4,9 +4,8 @@ An expire time is a log time in milliseconds, so every node computes the same on
 command's time, and a Unix time is converted. A key has expired once its expire time is reached.
 """
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
-from typing import Final, NamedTuple, Protocol
+from collections.abc import Collection
+from typing import Final, Protocol
 
 from respraft.engine.context import Context
 from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
@@ -35,11 +34,14 @@ class Moment(Protocol):
     def unix_time(self) -> UnixTime: ...
 
 
-class TimeUnit(NamedTuple):
+class TimeUnit:
     """The meaning of a time that a client sends."""
 
-    scale: int  # Milliseconds in one unit.
-    relative: bool  # Whether it counts from now, and not from 1970.
+    def __init__(self, scale: int, *, relative: bool) -> None:
+        self.scale: Final = scale
+        """Milliseconds in one unit."""
+        self.relative: Final = relative
+        """Whether it counts from now, and not from 1970."""
 
     def expire_at(self, moment: Moment, given: int, command: str) -> int:
         """Return the expire time that a number in this unit means. Raise ReplyError beyond 64 bits."""
@@ -59,18 +61,22 @@ TIME_UNITS: Final = {
 """The unit of each expiry option of SET and GETEX."""
 
 
-@dataclass(slots=True)
 class Options:
     """The options of a SET or GETEX."""
 
-    flags: set[bytes]
-    """The options without a value, such as NX, in upper case."""
-    unit: TimeUnit | None
-    """The unit of `amount`; None if there is no expiry option."""
-    amount: bytes
-    """The time itself, as the client sent it."""
-    condition: tuple[bytes, bytes] | None
-    """An option such as IFEQ, in upper case, and its operand."""
+    __slots__ = ("amount", "condition", "flags", "unit")
+
+    def __init__(
+        self, flags: set[bytes], unit: TimeUnit | None, amount: bytes, condition: tuple[bytes, bytes] | None
+    ) -> None:
+        self.flags: Final = flags
+        """The options without a value, such as NX, in upper case."""
+        self.unit: Final = unit
+        """The unit of `amount`; None if there is no expiry option."""
+        self.amount: Final = amount
+        """The time itself, as the client sent it."""
+        self.condition: Final = condition
+        """An option such as IFEQ, in upper case, and its operand."""
 
     def expire_at(self, moment: Moment, command: str) -> int:
         """Return the expire time that the options give. Raise ReplyError if Redis refuses it."""
@@ -229,14 +235,14 @@ def to_seconds(time_ms: int) -> int:
     return time_ms if time_ms < 0 else (time_ms + _HALF_SECOND_MS) // _SECOND_MS
 
 
-def parse_conditions(options: Sequence[bytes]) -> frozenset[bytes]:
+def parse_conditions(options: list[bytes]) -> set[bytes]:
     """Return the options NX, XX, GT and LT of EXPIRE, which must be compatible."""
-    if not options:
-        return frozenset()
-    conditions = frozenset(option.upper() for option in options)
+    conditions: set[bytes] = set()
     for option in options:
-        if option.upper() not in (b"NX", b"XX", b"GT", b"LT"):
+        condition = option.upper()
+        if condition not in (b"NX", b"XX", b"GT", b"LT"):
             raise ReplyError("ERR", f"Unsupported option {quoted(option)}")
+        conditions.add(condition)
     if b"NX" in conditions and len(conditions) > 1:
         raise ReplyError("ERR", "NX and XX, GT or LT options at the same time are not compatible")
     if b"GT" in conditions and b"LT" in conditions:
@@ -244,7 +250,7 @@ def parse_conditions(options: Sequence[bytes]) -> frozenset[bytes]:
     return conditions
 
 
-def holds(conditions: frozenset[bytes], current: int, wanted: int) -> bool:
+def holds(conditions: set[bytes], current: int, wanted: int) -> bool:
     """Tell whether every condition allows `wanted` in place of `current`. No TTL counts as infinite."""
     if not conditions:
         return True

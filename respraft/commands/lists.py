@@ -2,7 +2,6 @@
 
 from typing import Final
 
-from respraft.commands.lists_compiled import pop_first, push, take
 from respraft.engine.arguments import (
     parse_from,
     parse_pop_count,
@@ -11,6 +10,7 @@ from respraft.engine.arguments import (
 )
 from respraft.engine.blocking import check_seconds, waits_for
 from respraft.engine.context import Context
+from respraft.engine.costs import FRONT_ELEMENTS
 from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,
@@ -46,25 +46,25 @@ _RANK_ZERO: Final = (
 @command("LPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, LIST), work=4)
 def lpush(ctx: Context, args: list[bytes]) -> int:
     """LPUSH key element [element ...]."""
-    return push(ctx, args[1], args[2:], front=True)
+    return _push(ctx, args[1], args[2:], front=True)
 
 
 @command("RPUSH", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, pushes=Pushes(1, LIST), work=4)
 def rpush(ctx: Context, args: list[bytes]) -> int:
     """RPUSH key element [element ...]."""
-    return push(ctx, args[1], args[2:], front=False)
+    return _push(ctx, args[1], args[2:], front=False)
 
 
 @command("LPUSHX", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=4)
 def lpushx(ctx: Context, args: list[bytes]) -> int:
     """LPUSHX key element [element ...]: only if the list exists."""
-    return push(ctx, args[1], args[2:], front=True) if ctx.exists(args[1]) else 0
+    return _push(ctx, args[1], args[2:], front=True) if ctx.exists(args[1]) else 0
 
 
 @command("RPUSHX", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=4)
 def rpushx(ctx: Context, args: list[bytes]) -> int:
     """RPUSHX key element [element ...]: only if the list exists."""
-    return push(ctx, args[1], args[2:], front=False) if ctx.exists(args[1]) else 0
+    return _push(ctx, args[1], args[2:], front=False) if ctx.exists(args[1]) else 0
 
 
 @command("LPOP", arity=-2, flags=WRITE | FAST, keys=FIRST, work=5)
@@ -87,7 +87,7 @@ def lmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]] | NullAr
     for key in keys:
         found = ctx.open(List, key)
         if not found.empty:
-            return [key, take(ctx, key, found, count, front=front)]
+            return [key, _take(ctx, key, found, count, front=front)]
     return NULL_ARRAY
 
 
@@ -286,11 +286,33 @@ def blmove(ctx: Context, args: list[bytes]) -> bytes | None:
     return _move(ctx, args[1], args[2], from_front=sides[0], to_front=sides[1])
 
 
+def _push(ctx: Context, key: bytes, elements: list[bytes], *, front: bool) -> int:
+    """Push elements to the list of a key. Return its new length."""
+    changed = ctx.open(List, key)
+    changed.push(elements, front=front)
+    ctx.save(key, changed, LIST_EVENT, "lpush" if front else "rpush")
+    return len(changed)
+
+
+def _take(ctx: Context, key: bytes, changed: List, count: int, *, front: bool) -> list[bytes]:
+    """Pop elements of a list that is open, and store what is left."""
+    ctx.spend(min(count, len(changed)))
+    if front and changed.collection:
+        ctx.budget.spend_more(FRONT_ELEMENTS)
+    popped = changed.pop(count, front=front)
+    ctx.save(key, changed, LIST_EVENT, "lpop" if front else "rpop")
+    return popped
+
+
 def _pop_first(ctx: Context, args: list[bytes], *, front: bool) -> list[bytes] | NullArray:
     """Pop an element of the first list that has one; return its key and the element."""
     check_seconds(ctx, args[-1])
     ctx.spend(len(args))
-    return pop_first(ctx, args[1:-1], front=front) or NULL_ARRAY
+    for key in args[1:-1]:
+        changed = ctx.open(List, key)
+        if not changed.empty:
+            return [key, *_take(ctx, key, changed, 1, front=front)]
+    return NULL_ARRAY
 
 
 def _pop(ctx: Context, args: list[bytes], *, front: bool) -> bytes | list[bytes] | NullArray | None:
@@ -301,8 +323,8 @@ def _pop(ctx: Context, args: list[bytes], *, front: bool) -> bytes | list[bytes]
     if changed.empty:
         return None if count is None else NULL_ARRAY
     if count is None:
-        return take(ctx, args[1], changed, 1, front=front)[0]
-    return take(ctx, args[1], changed, count, front=front) if count else []
+        return _take(ctx, args[1], changed, 1, front=front)[0]
+    return _take(ctx, args[1], changed, count, front=front) if count else []
 
 
 def _move(

@@ -71,12 +71,12 @@ def zadd(ctx: Context, args: list[bytes]) -> int | float | None:
         raise syntax_error()
     if options is not _NO_OPTIONS:
         _check_add_options(options, pairs)
-    scores = list(map(parse_double, args[first::2]))
+    scores = [parse_double(args[at]) for at in range(first, len(args), 2)]
     changed = ctx.open(SortedSet, args[1])
     if options.increments:
         return _increment(ctx, args[1], changed, scores[0], args[-1], options)
     before = len(changed)
-    members = args[first + 1 :: 2]
+    members = [args[at] for at in range(first + 1, len(args), 2)]
     if pairs > 1:
         changed.expect(pairs)
     if options is _NO_OPTIONS:

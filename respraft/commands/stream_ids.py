@@ -7,6 +7,7 @@ import re
 import struct
 from typing import Final
 
+from respraft.keyspace.byte_strings import uint64_at
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, next_id
 from respraft.resp.errors import ReplyError
 
@@ -19,7 +20,7 @@ _TEXT_LENGTH_MAX: Final = 127
 _INT64_DIGITS: Final = 18
 """This many digits always fit into 64 bits."""
 
-_two_longs: Final = struct.Struct(">QQ")
+_encode_id: Final = struct.Struct(">QQ").pack
 
 _INTEGER: Final = re.compile(rb"[ \t-\r]*([+-]?)([0-9]+)")
 """What C's strtoull takes. Redis reads numbers with it that are not spelled as it would print them."""
@@ -29,12 +30,12 @@ _NEGATIVE: Final = re.compile(rb"-[1-9][0-9]*")
 
 def make_id(milliseconds: int, sequence: int) -> bytes:
     """Return the id with these two parts."""
-    return _two_longs.pack(milliseconds, sequence)
+    return _encode_id(milliseconds, sequence)
 
 
 def format_id(entry_id: bytes) -> bytes:
     """Return an id as clients see it."""
-    return b"%d-%d" % _two_longs.unpack(entry_id)
+    return b"%d-%d" % (uint64_at(entry_id, 0), uint64_at(entry_id, MILLISECONDS_BYTES))
 
 
 def previous_id(entry_id: bytes) -> bytes:

@@ -28,6 +28,7 @@ from respraft.engine.costs import IID_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, Pushes, command
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.keyspace.byte_strings import total_length
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.streams import LOWEST_ID, Stream, next_id
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity
@@ -134,7 +135,7 @@ def iid_of(fields: list[bytes]) -> bytes:
         low_sum += digest & UINT64_MAX
         high_sum += digest >> 64
         mixed ^= digest
-    low, high = (half << 1 | half >> 63 for half in (mixed >> 64, mixed & UINT64_MAX))
+    low, high = [half << 1 | half >> 63 for half in (mixed >> 64, mixed & UINT64_MAX)]
     return struct.pack("<QQ", (low_sum ^ low) & UINT64_MAX, (high_sum ^ high) & UINT64_MAX)
 
 
@@ -323,7 +324,7 @@ def _options_of_xadd(args: Args, *, is_new: bool) -> _Options:
     start = args[2:_SHORT_START]
     if b"*" in start:
         start = start[: start.index(b"*") + 1]
-        if sum(map(len, start)) <= _SHORT_START_BYTES:
+        if total_length(start) <= _SHORT_START_BYTES:
             options = _parse_start(is_new, *start)
             if options is not None:
                 return options

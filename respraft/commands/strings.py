@@ -8,8 +8,7 @@ from fractions import Fraction
 from typing import Final
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, parse_options, remove_ttl
-from respraft.commands.string_conditions import meets
-from respraft.commands.strings_compiled import (
+from respraft.commands.string_batches import (
     get_many,
     incr_many,
     increment,
@@ -17,6 +16,7 @@ from respraft.commands.strings_compiled import (
     set_many,
     setex_many,
 )
+from respraft.commands.string_conditions import meets
 from respraft.engine.arguments import parse_from
 from respraft.engine.context import Context
 from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
@@ -321,7 +321,7 @@ def incrbyfloat(ctx: Context, args: Args) -> bytes:
 @command("LCS", arity=-3, flags=READONLY, keys=FIRST_TWO)
 def lcs(ctx: Context, args: Args) -> Reply:
     """Return the longest common subsequence of two strings: its bytes, its length, or where it is."""
-    first, second = (_lcs_string(ctx, key) for key in args[1:3])
+    first, second = _lcs_string(ctx, args[1]), _lcs_string(ctx, args[2])
     flags, shortest = _parse_lcs_options(args)
     rows = _lcs_rows(ctx, first, second)
     length = len(second) - rows[-1].bit_count() if rows else 0
@@ -329,7 +329,7 @@ def lcs(ctx: Context, args: Args) -> Reply:
         return length
     ranges = _lcs_ranges(first, second, rows)
     if b"IDX" not in flags:
-        return b"".join(first[start : start + size] for start, _, size in reversed(ranges))
+        return b"".join([first[start : start + size] for start, _, size in reversed(ranges)])
     matches = [
         [[start, start + size - 1], [other, other + size - 1], *([size] if b"WITHMATCHLEN" in flags else [])]
         for start, other, size in ranges

@@ -15,22 +15,23 @@ from decimal import Decimal, InvalidOperation
 from fractions import Fraction
 from typing import Final
 
+from respraft.keyspace.intset import is_integer
 from respraft.resp.errors import ReplyError, not_a_float, not_an_integer
 
 INT64_MIN: Final = -(1 << 63)
 INT64_MAX: Final = (1 << 63) - 1
-LONG_DOUBLE_MAX: Final = Fraction((1 << 16384) - (1 << 16320))
+LONG_DOUBLE_MAX: Final = Fraction(pow(2, 16384) - pow(2, 16320))  # mypyc cannot write such a constant.
 
 LongDouble = Fraction | None
 """None stands for infinity. A command that meets it fails."""
 
 _INT32_MIN: Final = -(1 << 31)
 _INT32_MAX: Final = (1 << 31) - 1
-_INT64_LENGTH_MAX: Final = 20  # "-9223372036854775808"
 _FLOAT_LENGTH_MAX: Final = 5 * 1024 - 1  # Redis's own buffer.
+_WHOLE_DIGITS_MAX: Final = 300  # So many digits do not overflow a double.
 _MANTISSA_BITS: Final = 64
 _EXPONENT_MIN: Final = -16445  # Of the last mantissa bit of the smallest denormal number.
-_OVERFLOW: Final = 1 << 16384
+_OVERFLOW: Final = pow(2, 16384)
 _DECIMAL_EXPONENT_MAX: Final = 5000  # Beyond the range of a long double. Checked before a power is computed.
 _FRACTION_DIGITS: Final = 17  # Redis prints "%.17Lf".
 _UNDERSCORE: Final = ord("_")  # `in` finds a number in bytes several times as fast as other bytes.
@@ -48,16 +49,9 @@ def parse_int64(text: bytes) -> int:
     Raises:
         ReplyError: It is no integer, has more than 64 bits, or has another spelling than Redis's.
     """
-    if len(text) > _INT64_LENGTH_MAX:
+    if not is_integer(text):
         raise not_an_integer()
-    try:
-        value = int(text)
-    except ValueError:
-        raise not_an_integer() from None
-    # int() accepts more spellings than Redis ("+1", " 1", "1_0", "01").
-    if b"%d" % value != text or not INT64_MIN <= value <= INT64_MAX:
-        raise not_an_integer()
-    return value
+    return int(text)
 
 
 def parse_int64_within(text: bytes, low: int, high: int) -> int:
@@ -109,6 +103,8 @@ def parse_double(text: bytes) -> float:
     Raises:
         ReplyError: It spells no number, or one that overflows, or one that is not 0 but rounds to 0.
     """
+    if len(text) <= _WHOLE_DIGITS_MAX and text.isdigit():
+        return float(text)
     try:
         value = float(text)
     except ValueError:
@@ -129,6 +125,8 @@ def parse_limit(text: bytes) -> float:
 
     An empty text is 0, there may be spaces in front, the text ends at a NUL, and what overflows is infinite.
     """
+    if text.isdigit():
+        return float(text)
     text = text.partition(b"\0")[0]
     if not text:
         return 0.0

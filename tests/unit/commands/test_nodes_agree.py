@@ -1,7 +1,6 @@
 """Commands that the simulator does not send give the same replies, charges and rows on all nodes."""
 
 import random
-import re
 
 import pytest
 
@@ -15,8 +14,8 @@ from respraft.resp.replies import RESP3, encode, is_nil
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
+from tests.unit.commands.templates import expand
 
-# In a line, `a|b` is one of these words, and `<name>` one of `PARTS`. `<name*>` is a count and so many parts.
 PARTS = {
     "key": ["a", "b"],
     "n": ["0", "1", "2", "3", "40"],
@@ -102,19 +101,10 @@ SCRIPT = b"return {redis.pcall(unpack(ARGV)), os and tostring(os.clock())}"
 TOO_MUCH_WORK = [[b"SADD", b"set", b"a"], [b"SRANDMEMBER", b"set", b"-1000000"]]
 
 
-def expand(rng, line):
-    def part(match):
-        count = rng.randint(1, 3) if match[2] else 1
-        words = " ".join(expand(rng, rng.choice(PARTS[match[1]])) for _ in range(count))
-        return f"{count} {words}" if match[2] else words
-
-    return re.sub(r"<(\w+)(\*?)>", part, " ".join(rng.choice(word.split("|")) for word in line.split()))
-
-
 def random_entry(rng, family):
     """Return some writes. Commands are also in scripts, and in transactions that may be undone."""
     lines = rng.choices(LINES[family] * 4 + ANY_TYPE, k=rng.randint(1, 4))
-    commands = [expand(rng, line).encode().split() for line in lines]
+    commands = [expand(rng, line, PARTS).encode().split() for line in lines]
     commands = [[b"EVAL", SCRIPT, b"0", *args] if rng.random() < 0.2 else args for args in commands]
     if rng.random() < 0.1:
         commands += TOO_MUCH_WORK

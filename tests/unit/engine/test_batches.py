@@ -15,7 +15,7 @@ from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import TURN_BYTES_MAX
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import INLINE_BYTES_MAX
@@ -32,6 +32,7 @@ key = st.sampled_from([b"a", b"b", b"c"])
 value = st.sampled_from(
     [b"", b"7", b"9223372036854775807", b"x" * INLINE_BYTES_MAX, b"y" * 3 * INLINE_BYTES_MAX]
 )
+lock = st.integers(0, 200).map(b"%d".__mod__)
 amount = st.sampled_from([b"1", b"2", b"100", b"0", b"-1", b"x"])
 
 
@@ -44,6 +45,9 @@ def calls(*words: bytes | st.SearchStrategy[bytes]) -> st.SearchStrategy[list[Ar
 neighbours = st.one_of(
     calls(b"SET", key, value),
     calls(b"set", key, value, st.sampled_from([b"EX", b"px", b"PXAT", b"NX"]), amount),
+    calls(b"SET", lock, value, st.sampled_from([b"NX", b"nx"])),
+    calls(b"SET", lock, value, b"NX", b"PX", amount),
+    calls(b"SET", lock, value, b"EX", b"1", st.sampled_from([b"NX", b"XX"])),
     calls(b"SETEX", key, amount, value),
     calls(b"PSETEX", key, amount, value),
     calls(b"INCR", key),
@@ -97,6 +101,31 @@ def test_a_transaction_does_not_depend_on_whether_its_commands_are_batched(
             replies += answers[: len(commands)]
             happened += machine.commit({})
         outcomes.append((replies, happened, machine.digest()))
+    assert outcomes[0] == outcomes[1]
+
+
+@pytest.mark.parametrize(
+    "options", [b"NX", b"nx PX 7", b"EX 1 NX", b"NX PX 0", b"PX NX NX", b"NX GET KEEPTTL"]
+)
+@pytest.mark.parametrize("keys", [b"e f g h", b"e f g e", b"e f g taken", b"e f g expired"])
+@pytest.mark.parametrize("level", [2, 3])
+def test_locks_in_a_batch_have_the_replies_charges_and_rows_of_single_calls(
+    options: bytes, keys: bytes, level: int
+) -> None:
+    commands = [[b"SET", name, b"v", *options.split()] for name in keys.split()]
+    outcomes = []
+    for reads in ([], [(1, 0, [b"PING"])]):  # With a read, they run one by one.
+        machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
+        machine.use_level(level)
+        machine.want_effects(STRING_EVENT | GENERIC_EVENT)
+        machine.apply(1, NOON_MS, [[b"SET", b"taken", b"v"]], [], [])
+        if b"expired" in keys:
+            machine.apply(2, NOON_MS, [[b"SET", b"expired", b"v", b"PX", b"1"]], [], [])
+        replies = machine.apply(3, NOON_MS + 5, commands, [], reads)
+        del replies[1 : 1 + len(reads)]
+        outcomes.append(
+            (replies, machine._executor.budget.entry_left(), machine.commit({}), machine.digest())
+        )
     assert outcomes[0] == outcomes[1]
 
 

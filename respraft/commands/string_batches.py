@@ -5,8 +5,6 @@ each command. Commands run here only if nothing can go wrong and no unusual opti
 command's own function runs.
 """
 
-from typing import Final
-
 from respraft.commands.expiry import TIME_UNITS, TimeUnit, expiry_of_option
 from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
@@ -25,9 +23,6 @@ from respraft.keyspace.record import (
 )
 from respraft.resp.errors import ReplyError, would_overflow, wrong_type
 from respraft.resp.replies import OK, Reply
-
-_INT64_DIGITS: Final = 19
-"""A number with fewer digits and no leading zero needs no further check."""
 
 
 def get_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
@@ -62,7 +57,13 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
 
 
 def set_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
-    """SET key value, SET key value EX seconds, and SET key value PX milliseconds."""
+    """SET key value [EX seconds | PX milliseconds]. NX may come first or last, if all keys are new."""
+    for at in (2, -1):
+        if len(columns) in (3, 5) and {option.upper() for option in set(columns[at])} == {b"NX"}:
+            if not _are_new(context, columns[0]):
+                return []  # Not even the first calls: a later one may make their transaction fail.
+            columns = columns.copy()
+            del columns[at]
     if len(columns) == 2:
         return _set_strings(context, columns[0], columns[1], None)
     units = {TIME_UNITS.get(option.upper()) for option in set(columns[2])} if len(columns) == 4 else set()
@@ -96,8 +97,6 @@ def incr_many(context: Context, columns: list[list[bytes]]) -> list[Reply]:
 def increment(context: Context, key: bytes, amount: int) -> int:
     """Add to the number that a string holds, 0 for a missing key, and return the sum. Its TTL stays.
 
-    This function is here because this module is compiled, and INCR comes in large batches.
-
     Raises:
         ReplyError: The key is of another type, the string is no number, or the sum needs more than 64
         bits.
@@ -110,14 +109,21 @@ def increment(context: Context, key: bytes, amount: int) -> int:
     if type_of(stored) != STRING:
         raise wrong_type()
     digits = stored[value_start(stored) :] if not reference_of(stored) else b"x"
-    plain = len(digits) < _INT64_DIGITS and digits.isdigit() and digits[:1] != b"0"
-    total = (int(digits) if plain else parse_int64(digits)) + amount
+    total = parse_int64(digits) + amount
     if not INT64_MIN <= total <= INT64_MAX:
         raise would_overflow()
     record = encode_record(STRING, expiry_of(stored), context.revision, b"%d" % total)
     context.data.put(key, record, stored)
     context.notify(STRING_EVENT, "incrby", key)
     return total
+
+
+def _are_new(context: Context, keys: list[bytes]) -> bool:
+    """Tell whether no key comes twice, and none has a record. An expired one would be charged."""
+    for start in range(0, len(keys), PREFETCH_KEYS):
+        if any(context.data.records.get_many(keys[start : start + PREFETCH_KEYS])):
+            return False
+    return len(set(keys)) == len(keys)
 
 
 def _set_with_expiries(
