@@ -39,7 +39,7 @@ WINDOW_BYTES: Final = 4 << 20
 """Most bytes that are sent and not acknowledged: 32 ms of transfer at 1 Gbit/s, so a disk may pause."""
 
 FILES_MAX: Final = 10_000
-"""Most files of one snapshot. RocksDB's files have 64 MiB each, so this is enough for about 600 GiB."""
+"""Most files of one snapshot. This is enough for about 600 GiB, or 200 GiB with small blob files."""
 
 FILE_BYTES_MAX: Final = 1 << 40
 
