@@ -32,7 +32,7 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
+.PHONY: help cluster compile wheel test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
 	soak applications differential moving redis-suite fuzz generate clean
 
 help: ## List the commands
@@ -46,8 +46,12 @@ cluster: $(INSTALLED) ## Start three nodes here; Ctrl-C stops them. ARGS="--port
 	exec $(BIN)/python -m respraft cluster $(ARGS)
 
 compile: export RESPRAFT_COMPILE = 1
-compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes a few minutes
+compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, for `make cluster`; takes two minutes
 	@$(RUN_COMPILED) $(BIN)/python -m respraft --version
+
+wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on hosts with the same Python and processor
+	@$(PIP) wheel --no-deps --wheel-dir dist .
+	@ls -t dist/respraft-*.whl | head -n 1
 
 test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
 	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)
@@ -108,8 +112,8 @@ fuzz: $(INSTALLED_FUZZ) ## Search for input that breaks a node. MINUTES=60 TARGE
 generate: $(INSTALLED_TEST) ## Rewrite generated files, such as conf/respraft.toml and docs/commands.md
 	$(BIN)/python -m tools.generate
 
-clean: ## Remove .venv, build and caches, but not data/
-	rm -rf $(VENV) build .mypy_cache .pytest_cache .ruff_cache .hypothesis *.egg-info
+clean: ## Remove .venv, build, dist and caches, but not data/
+	rm -rf $(VENV) build dist .mypy_cache .pytest_cache .ruff_cache .hypothesis *.egg-info
 	find respraft tests benchmarks tools -name __pycache__ -type d -prune -exec rm -rf {} +
 
 $(BIN)/python:
@@ -136,7 +140,7 @@ $(INSTALLED_FUZZ): $(INSTALLED_TEST)
 	@touch $@
 
 $(COMPILED)/.installed: setup.py build_backend.py pyproject.toml $(shell find respraft -name '*.py') | $(INSTALLED)
-	@echo "Installing respraft into $(COMPILED), with compiled modules if possible. This takes a few minutes ..." >&2
+	@echo "Installing respraft into $(COMPILED), with compiled modules if possible." >&2
 	@rm -rf $(COMPILED)
 	@$(PIP) install --no-deps --target $(COMPILED) .
 	@touch $@

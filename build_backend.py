@@ -10,6 +10,7 @@ The environment variable RESPRAFT_COMPILE changes this: with 0 nothing is compil
 installation fails if compiling fails.
 """
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -55,15 +56,27 @@ def build_wheel(
     """Build a wheel, and return its name."""
     obstacle = _obstacle()
     if obstacle is None:
+        _say(
+            "Compiling the hot modules of respraft. That takes about two minutes on two cores. "
+            "With RESPRAFT_COMPILE=0, respraft is installed at once, and is slower."
+        )
         name, status = _build_compiled(Path(wheel_directory))
         if name is not None:
             return name
         obstacle = f"the compiler ended with {status}"
     if os.environ.get("RESPRAFT_COMPILE") == "1":
         raise SystemExit(f"respraft cannot be compiled: {obstacle}")
-    print(f"respraft is installed without compiled modules: {obstacle}", file=sys.stderr)
+    _say(f"respraft is installed without compiled modules: {obstacle}")
     plain: str = build_meta.build_wheel(wheel_directory, config_settings, metadata_directory)
     return plain
+
+
+def _say(text: str) -> None:
+    """Write a line to the build's log, and to the terminal: pip shows the log only with --verbose."""
+    print(text, file=sys.stderr, flush=True)
+    if not sys.stderr.isatty():
+        with contextlib.suppress(OSError), Path("/dev/tty").open("w") as terminal:
+            print(f"\n  {text}", file=terminal)
 
 
 def _build_compiled(wheels: Path) -> tuple[str | None, int]:

@@ -20,9 +20,14 @@ In a function with a closure, mypyc 2.5 can release a variable that it has not s
 """
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from setuptools import setup
+from setuptools.command.build_ext import build_ext
+
+COMPILERS_MAX: Final = 16
+"""Each takes up to 200 MB."""
 
 MODULES: Final = (
     "respraft/checksum.py",
@@ -175,11 +180,29 @@ def extensions() -> list[Any]:
     # `make lint` checks the types strictly. Here the dependencies may be missing.
     options = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
     layout = ("--namespace-packages", "--explicit-package-bases")
+    # One C file for each module. A single file would take three times the processor time, on one core.
     extensions: list[Any] = mypycify(
-        [*options, *layout, *MODULES], opt_level="1", debug_level="0", target_dir=directory
+        [*options, *layout, *MODULES], opt_level="1", debug_level="0", multi_file=True, target_dir=directory
     )
     return extensions
 
 
+class BuildOnAllCores(build_ext):
+    """setuptools builds several extensions at once, but not the C files of one extension."""
+
+    def build_extensions(self) -> None:
+        compile_files = self.compiler.compile
+        cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+        self.parallel = min(cores, COMPILERS_MAX)
+        with ThreadPoolExecutor(self.parallel) as compilers:
+
+            def compile_each(sources: list[str], **options: Any) -> list[str]:
+                made = compilers.map(lambda source: compile_files([source], **options), sources)
+                return [name for names in made for name in names]
+
+            self.compiler.compile = compile_each
+            super().build_extensions()
+
+
 if __name__ == "__main__":
-    setup(ext_modules=extensions())
+    setup(ext_modules=extensions(), cmdclass={"build_ext": BuildOnAllCores})
