@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from respraft.logs import LINES
 from respraft.storage.directory import ACTIVITY
 from respraft.watchdog import process as watchdog
 from respraft.watchdog.activity import RECORD_BYTES, Activity, step_in
@@ -81,8 +82,9 @@ def _log_previous(content: bytes) -> None:
     if step is None or not (stack or step.can_be_skipped):
         return
     advice = f". {step.way_past()}" if step.can_be_skipped else ""
-    stack = stack and f"\n{stack}"
-    _log.warning("the previous process of this node ended in %s%s%s", step.place(), advice, stack)
+    _log.warning(
+        "the previous process of this node ended in %s%s", step.place(), advice, extra={LINES: stack}
+    )
 
 
 def _start(record: int, limit_s: int) -> "subprocess.Popen[bytes]":
