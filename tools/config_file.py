@@ -56,7 +56,7 @@ def config_file() -> str:
 
 
 def _value(key: str, value: object) -> str:
-    assert isinstance(value, str | int), f"{key} needs an example in _EXAMPLES"
+    assert isinstance(value, str | int | tuple), f"{key} needs an example in _EXAMPLES"
     if "bytes" in key and isinstance(value, int) and value and value % KIB == 0:
         return f"{value}  # {size(value)}"
     return json.dumps(value)  # The same in TOML.

@@ -106,6 +106,11 @@ def _value_of(key: str, kind: Any, value: Any) -> Any:
         if not isinstance(value, str) or not value:
             raise ConfigError(f"{key} is {value!r}; it must be text in quotes")
         return kind(value)
+    if kind == tuple[str, ...]:
+        words = value.split(",") if isinstance(value, str) else value
+        if not isinstance(words, list) or not all(isinstance(word, str) for word in words):
+            raise ConfigError(f'{key} is {value!r}; it must be a list such as ["host:port", "host:port"]')
+        return tuple(word.strip() for word in words if word.strip())
     assert kind == tuple[MemberConfig, ...], f"{key} has a type that TOML values are not converted to"
     if not isinstance(value, list) or not all(isinstance(member, dict) for member in value):
         raise ConfigError(f'{key} must be a list of {{ id = 1, peer = "host:port", client = "host:port" }}')

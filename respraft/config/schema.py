@@ -11,7 +11,7 @@ Sizes are in bytes and times in milliseconds, unless the name of a key has anoth
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ from respraft.config.values import (
     NO_ADDRESS,
     ConfigError,
     check_address,
+    check_destination,
     check_distinct,
     check_ranges,
     is_exposed,
@@ -122,14 +123,20 @@ class ClientConfig:
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
     that a running cluster can change to TLS. The certificate is in [tls]."""
 
+    announce: str = ""
+    """Address that clients are told for this node, host:port: behind a published port or a load balancer, or
+    if `listen` is 0.0.0.0. Other nodes need not reach it. Empty: this node's address in `cluster.members`, or
+    else `listen`. If a member restarts with another address, the cluster stores that one."""
+
     advertise: str = ""
-    """Address that this node tells clients and other nodes, if it is not `listen`: with network address
-    translation, or if `listen` is 0.0.0.0. Only RAFT.CLUSTER INIT and JOIN use it. Members that are listed in
-    `cluster.members` have their addresses there."""
+    """The earlier name of `announce`. It counts only if the node is not in `cluster.members`."""
 
     sentinel_listen: str = NO_ADDRESS
     """Address of a second port, host:port, on which this node is only a Redis Sentinel. Some drivers insist
     on that; most accept `listen` as their sentinel. It has the same users and TLS. "": no such port."""
+
+    sentinel_announce_port: int = limit(0, 0, 65_535)
+    """The port that clients are told for `sentinel_listen`, with the host of `announce`. 0: its own."""
 
     cluster_replies: bool = True
     """Describe the nodes in CLUSTER SLOTS, NODES and the like. With false, these commands fail as in a
@@ -272,6 +279,8 @@ class ClientConfig:
         assert self.requirepass or not self.requirepass_file, "loader.py reads the file"
         if self.advertise:
             check_address("client.advertise", self.advertise)
+        if self.announce:
+            check_destination("client.announce", self.announce)
         if self.listen != NO_ADDRESS:
             check_address("client.listen", self.listen)
         if self.sentinel_listen != NO_ADDRESS:
@@ -320,8 +329,13 @@ class PeerConfig:
     that a running cluster can change to TLS. With TLS, nodes need certificates
     that `tls.ca_file` has signed."""
 
+    announce: str = ""
+    """Address at which the other nodes reach this port, host:port. Empty: this node's address in
+    `cluster.members`, or else `listen`. If a member restarts with another address, the cluster stores that
+    one. That needs a quorum of the other members, so change one node at a time."""
+
     advertise: str = ""
-    """Address that this node tells the other nodes, if it is not `listen`. See `client.advertise`."""
+    """The earlier name of `announce`. It counts only if the node is not in `cluster.members`."""
 
     trust_network: bool = False
     """Listen on an address that other hosts can reach, without `cluster.secret`. Anybody who can reach the
@@ -357,6 +371,8 @@ class PeerConfig:
         check_address("peer.listen", self.listen)
         if self.advertise:
             check_address("peer.advertise", self.advertise)
+        if self.announce:
+            check_destination("peer.announce", self.announce)
         if self.frame_bytes_max < 2 * self.fragment_bytes:
             raise ConfigError(
                 f"peer.frame_bytes_max is {self.frame_bytes_max}; it must be at least twice "
@@ -444,6 +460,15 @@ class ClusterConfig:
     and this list cannot change them. Without a list, the node waits for RAFT.CLUSTER INIT or RAFT.CLUSTER
     JOIN."""
 
+    join: tuple[str, ...] = ()
+    """Client addresses of members, host:port. A node without data joins their cluster, and takes the place of
+    a dead member that has its peer address. A member ignores them. With `members`, the listed nodes form a
+    cluster only if none answers here, and a node that is not listed gets its id from the cluster."""
+
+    rejoin_after_removal: bool = False
+    """A node that was removed sets its data aside at its next start, and joins as a new member. This needs
+    `join`. It is for a Kubernetes pod that finds its old volume."""
+
     secret: str = secret(lines_max=SECRETS_MAX)
     """Secret text that nodes use to prove that they belong to this cluster. All nodes need the same secret.
     Use a long random one, for example from `openssl rand -hex 32`. Without a secret, `peer.listen` must be an
@@ -467,6 +492,10 @@ class ClusterConfig:
                 f"cluster.id is {self.id!r}; it must be 1 to {_CLUSTER_ID_CHARACTERS_MAX} letters, digits, "
                 f"'-', '_' or '.'"
             )
+        for address in self.join:
+            check_address("cluster.join", address)
+        if self.rejoin_after_removal and not self.join:
+            raise ConfigError("cluster.rejoin_after_removal is true, so cluster.join must name a member")
         assert self.secret or not self.secret_file, "loader.py reads the file"
         shortest = min(map(len, self.secret.split("\n")))
         if self.secret and shortest < _SECRET_CHARACTERS_MIN:
@@ -681,15 +710,29 @@ class Config:
         }
         return {key: address for key, address in addresses.items() if address != NO_ADDRESS}
 
+    @property
+    def announced(self) -> tuple[str, str]:
+        """The addresses of this node for peers and for clients. One from `listen` may be a wildcard."""
+        own = next((member for member in self.cluster.members if member.id == self.node.id), None)
+        peer, client = self.peer, self.client
+        return (
+            peer.announce or (own.peer if own else peer.advertise or peer.listen),
+            client.announce or (own.client if own else client.advertise or client.listen),
+        )
+
     def __post_init__(self) -> None:
         check_distinct(", ".join(self.listeners), "address", self.listeners.values())
         member_ids = [member.id for member in self.cluster.members]
-        if member_ids and not self.node.id:
+        if member_ids and self.cluster.join and self.node.id not in member_ids:
+            # Such an id is the ordinal of a pod. A node that has replaced a founder may have it already.
+            object.__setattr__(self, "node", replace(self.node, id=0))
+        elif member_ids and not self.node.id:
             raise ConfigError("node.id is missing; it says which of cluster.members this node is")
-        if member_ids and self.node.id not in member_ids:
+        elif member_ids and self.node.id not in member_ids:
             raise ConfigError(
                 f"node.id is {self.node.id}, but cluster.members lists only "
-                f"{', '.join(map(str, sorted(member_ids)))}; add this node to the list, or correct node.id"
+                f"{', '.join(map(str, sorted(member_ids)))}; add this node to the list, or correct node.id. "
+                "To add it to a running cluster, set cluster.join"
             )
         self._check_tls()
         proved = self.cluster.secret or self.peer.tls == REQUIRED

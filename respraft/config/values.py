@@ -82,6 +82,14 @@ def is_loopback(host: str) -> bool:
     return (getattr(address, "ipv4_mapped", None) or address).is_loopback
 
 
+def is_wildcard(address: str) -> bool:
+    """Return whether host:port stands for all addresses of a host, so that nobody can connect to it."""
+    try:
+        return ipaddress.ip_address(parse_address(address)[0]).is_unspecified
+    except ValueError:
+        return False
+
+
 def is_exposed(listen: str) -> bool:
     """Return whether other hosts can reach a port that listens on this address."""
     return listen != NO_ADDRESS and not is_loopback(parse_address(listen)[0])
@@ -103,6 +111,15 @@ def check_address(key: str, text: str) -> None:
         parse_address(text)
     except ConfigError as error:
         raise ConfigError(f"{key}: {error}") from error
+
+
+def check_destination(key: str, text: str) -> None:
+    """Raise ConfigError, with the name of the key, if `text` is not an address to which one can connect."""
+    check_address(key, text)
+    if is_wildcard(text):
+        raise ConfigError(
+            f"{key} is {text}, which nobody can connect to; write a name or address of the host"
+        )
 
 
 def check_distinct(where: str, what: str, values: Iterable[str]) -> None:
