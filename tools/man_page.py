@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from respraft import version
-from respraft.cli import main
+from respraft.cli import connection_options, main
 
 _EXIT_CODE: Final = re.compile(r"^    (\d+) +(\S.*)$", re.MULTILINE)
 
 _ENVIRONMENT: Final = {
-    "REDISCLI_AUTH": "The password for the server, unless --password-file names a file.",
-    "SSL_CERT_FILE": "The certificate authority (CA) that the program trusts, for rediss://HOST:PORT.",
+    "REDISCLI_AUTH": "The password for the server, unless the address, -a or --password-file has one.",
+    "SSL_CERT_FILE": "The certificate authority (CA) that the program trusts without --cacert.",
 }
 
 
@@ -36,6 +36,9 @@ def man_page() -> str:
     ]
     for name, command in commands.choices.items():
         lines += _command(name, command)
+    lines += [".SH CONNECTION OPTIONS", "Each command that has an ADDRESS takes these."]
+    for action in _connection_options(commands.choices["status"]):
+        lines += _item(_name(action), action.help or "")
     lines.append(".SH ENVIRONMENT")
     for name, text in _ENVIRONMENT.items():
         lines += _item(f"\\fB{name}\\fR", text)
@@ -46,7 +49,12 @@ def man_page() -> str:
 
 
 def _command(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
-    actions = [action for action in parser._actions if action.dest != "help"]
+    shared = _connection_options(parser)
+    actions = [action for action in parser._actions if action.dest != "help" and action not in shared]
+    if actions and isinstance(actions[0], argparse._SubParsersAction):
+        for word, command in actions[0].choices.items():
+            yield from _command(f"{name} {word}", command)
+        return
     words = [_usage(action) for action in sorted(actions, key=lambda action: not action.option_strings)]
     yield f'.SS "{" ".join(["respraft", name, *filter(None, words)])}"'
     yield _text(parser.description or "")
@@ -54,8 +62,15 @@ def _command(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
         yield from _item(_name(action), parser._get_formatter()._expand_help(action))
 
 
+def _connection_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
+    groups = [group for group in parser._action_groups if group.title == connection_options.GROUP]
+    return groups[0]._group_actions if groups else []
+
+
 def _usage(action: argparse.Action) -> str:
     """Return what everybody must type, and [options] for the rest."""
+    if not action.option_strings and action.nargs in ("?", "*"):
+        return f"[{_name(action)}]"
     return _name(action) if action.required or not action.option_strings else ""
 
 

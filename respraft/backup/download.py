@@ -9,7 +9,7 @@ from zlib import crc32
 from respraft import version
 from respraft.backup.archive import CHUNK_BYTES, FORMAT, Manifest
 from respraft.backup.throttle import Throttle
-from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
+from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, fields_of, text_of
 from respraft.storage.state_directory import StateDirectories
 from respraft.storage.state_files import ArrivingState
 
@@ -68,11 +68,11 @@ def opened(
         waiting()
         connection.demand("RAFT.BACKUP", "BEGIN", *(["STALE"] if stale else []))
         taken = datetime.now(UTC).isoformat(timespec="seconds")
-        reply = _fields(connection.demand("RAFT.BACKUP", "FILES"))
+        reply = fields_of(connection.demand("RAFT.BACKUP", "FILES"))
         manifest = Manifest(
             format=FORMAT,
             version=version.VERSION,
-            cluster_id=status["cluster_id"].decode(),
+            cluster_id=text_of(status["cluster_id"]),
             node_id=status["node_id"],
             taken=taken,
             files=[(name.decode(), size) for name, size in reply["files"]],
@@ -81,18 +81,9 @@ def opened(
 
 
 def _status(connection: Connection) -> dict[str, Any]:
-    reply = connection.ask(["RAFT.STATUS"])
-    if isinstance(reply, ServerError):
-        address = connection.server.address
-        if str(reply).startswith("NOPERM"):
-            raise ServerRefused(f"{address}: {reply}. A backup needs a user with +raft.status +raft.backup")
-        raise ServerRefused(
-            f"{address} is not a node of respraft: {reply}. To copy the data of a Redis "
-            "server, use `respraft import`"
-        )
-    return _fields(reply)
-
-
-def _fields(reply: list[Any]) -> dict[str, Any]:
-    """Return a map that was sent as a list of names and values."""
-    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
+    try:
+        return connection.raft_status()
+    except ServerRefused as error:
+        if "NOPERM" in str(error):
+            raise ServerRefused(f"{error}. A backup needs a user with +raft.status +raft.backup") from error
+        raise

@@ -6,12 +6,13 @@ generators (`benchmarks/`) share `Run` and `Figures` with this module.
 
 import asyncio
 import contextlib
+import os
 import random
-import ssl
 import statistics
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
+from functools import partial
 from typing import Final, cast
 
 import hiredis
@@ -118,17 +119,17 @@ def workloads(clients: int) -> list[Workload]:
 class _Client(asyncio.Protocol):
     """One client. It logs in, and sends a pipeline whenever everything is answered."""
 
-    def __init__(self, run: Run, workload: Workload, login: bytes, prefix: bytes) -> None:
+    def __init__(self, run: Run, workload: Workload, login: Sequence[bytes], prefix: bytes) -> None:
         self._run, self._workload, self._login, self._prefix = run, workload, login, prefix
         self._reader = hiredis.Reader()
         self._transport: asyncio.WriteTransport
         self._sent = 0  # Requests under way.
-        self._left = 1  # Replies to come. The first one is to the login.
+        self._left = len(login)  # Replies to come.
         self._sent_s = 0.0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.WriteTransport, transport)
-        self._transport.write(self._login)
+        self._transport.write(b"".join(self._login))
 
     def connection_lost(self, error: Exception | None) -> None:
         self._run.fail(f"the server closed a connection: {error or 'end of file'}")
@@ -159,7 +160,7 @@ class _Client(asyncio.Protocol):
 def measure(server: Server, workload: Workload, *, seconds: float, prefix: str) -> Figures:
     """Send a workload for some seconds. Raises ServerFailed."""
     try:
-        return uvloop.run(_measure(server, workload, seconds, prefix.encode()))
+        return uvloop.run(_measure(server, workload, seconds, os.fsencode(prefix)))
     except TimeoutError as error:
         raise ServerFailed(f"{server.address} does not answer") from error
     except (LoadFailed, OSError) as error:
@@ -169,31 +170,38 @@ def measure(server: Server, workload: Workload, *, seconds: float, prefix: str) 
 async def _measure(server: Server, workload: Workload, seconds: float, prefix: bytes) -> Figures:
     loop = asyncio.get_running_loop()
     run = Run(_ENDLESS, loop.create_future())
-    context = ssl.create_default_context() if server.tls else None
-    transports = []
+    login = [packed(server.login), *([packed(["SELECT", server.database])] if server.database else [])]
+    client = partial(_Client, run, workload, login, prefix)
+    context = server.context()
+    name = None if context is None else server.tls_name or server.host
+    transports: list[asyncio.Transport] = []
     try:
-        for _ in range(workload.clients):
-            transport, _client = await loop.create_connection(
-                lambda: _Client(run, workload, packed(server.login), prefix),
-                server.host,
-                server.port,
-                ssl=context,
-            )
+        while len(transports) < workload.clients:
+            if server.path:
+                transport, _ = await loop.create_unix_connection(client, server.path)
+            else:
+                transport, _ = await loop.create_connection(
+                    client, server.host, server.port, ssl=context, server_hostname=name
+                )
             transports.append(transport)
-        await asyncio.wait([run.finished], timeout=WARM_UP_S)
+        async with asyncio.timeout(SILENCE_S):
+            while not (run.completed or run.finished.done()):
+                await asyncio.wait([run.finished], timeout=WARM_UP_S)
         run.completed, run.latencies_s, begin_s = 0, [], time.perf_counter()
         await asyncio.wait([run.finished], timeout=seconds)
         run.remaining = 0
         await asyncio.wait_for(run.finished, SILENCE_S)
         return figures(run.latencies_s, run.completed, time.perf_counter() - begin_s)
     finally:
+        if not run.finished.cancel() and not run.finished.cancelled():
+            run.finished.exception()  # Otherwise asyncio logs it, with a traceback.
         for transport in transports:
             transport.abort()
 
 
 def spare_others(server: Server, prefix: str) -> None:
     """Raise ServerRefused if there are already keys that `measure` would write and `cleaned` would remove."""
-    with Connection(server) as connection:
+    with _selected(server) as connection:
         if any(connection.demand("EXISTS", *names) for names in _names(prefix)):
             raise ServerRefused(
                 f"{server.address} has keys that begin with {prefix} and a number. This command would remove "
@@ -204,12 +212,13 @@ def spare_others(server: Server, prefix: str) -> None:
 @contextlib.contextmanager
 def cleaned(server: Server, prefix: str) -> Iterator[None]:
     """Remove all keys that `measure` may have written, whatever happens. Raises ServerFailed."""
-    Connection(server).close()  # Its errors say what to do.
+    with _selected(server):  # Its errors say what to do.
+        pass
     try:
         yield
     finally:
         try:
-            with Connection(server) as connection:
+            with _selected(server) as connection:
                 for names in _names(prefix):
                     connection.demand("UNLINK", *names)
         except ServerFailed as error:
@@ -218,11 +227,29 @@ def cleaned(server: Server, prefix: str) -> Iterator[None]:
             ) from error
 
 
-def _names(prefix: str) -> Iterator[list[str]]:
+@contextlib.contextmanager
+def _selected(server: Server) -> Iterator[Connection]:
+    """Connect, and select the database of the address."""
+    with Connection(server) as connection:
+        if server.database:
+            connection.demand("SELECT", server.database)
+        yield connection
+
+
+def _names(prefix: str) -> Iterator[list[bytes]]:
     """Yield the names of all keys that `measure` may write, in portions."""
     for suffix in SUFFIXES:
         for first in range(0, KEYS, KEYS_AT_ONCE):
-            yield [f"{prefix}{number}{suffix}" for number in range(first, first + KEYS_AT_ONCE)]
+            yield [os.fsencode(f"{prefix}{number}{suffix}") for number in range(first, first + KEYS_AT_ONCE)]
+
+
+def document_of(measured: Sequence[tuple[Workload, Figures]], *, complete: bool) -> dict[str, object]:
+    """Return the result of `--json`. docs/tools.md promises its fields."""
+    results = [
+        {**asdict(workload), **{name: round(value, 3) for name, value in seen.as_dict().items()}}
+        for workload, seen in measured
+    ]
+    return {"complete": complete, "results": results}
 
 
 def table_of(measured: Sequence[tuple[Workload, Figures]]) -> Table:

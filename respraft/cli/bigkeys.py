@@ -4,6 +4,7 @@ It reads the keys in small steps, so that other clients notice little. The user 
 then sees the result for the keys that it has read.
 """
 
+import base64
 import heapq
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
@@ -15,7 +16,8 @@ from rich.filesize import decimal
 from rich.table import Table
 from rich.text import Text
 
-from respraft.net.client import Connection, ServerError, ServerRefused, packed
+from respraft.logs import printable
+from respraft.net.client import Connection, ServerError, ServerRefused, packed, text_of
 
 KEYS_AT_ONCE: Final = 200
 """Keys of one step."""
@@ -76,16 +78,18 @@ class Type:
 
 
 class Survey:
-    """Reads all keys of a server."""
+    """Reads all keys of a server, or those of the database that its address names."""
 
     def __init__(self, connection: Connection) -> None:
         """Find out which databases have keys. Raises ServerFailed."""
         self.types: defaultdict[str, Type] = defaultdict(Type)
         self.seen = 0
         self._connection = connection
-        info = connection.demand("INFO", "keyspace").decode()
+        info = text_of(connection.demand("INFO", "keyspace"))
         lines = [line.partition(":keys=") for line in info.splitlines() if line.startswith("db")]
         self._databases = {int(name[2:]): int(rest.split(",")[0]) for name, _, rest in lines}
+        if (only := connection.server.database) is not None:
+            self._databases = {only: self._databases.get(only, 0)}
         self.total = sum(self._databases.values())
         """How many keys there were at the beginning."""
 
@@ -147,7 +151,7 @@ def tables(survey: Survey) -> Group:
         largest.add_column(column)
     for column in ("elements", "size", "database"):
         largest.add_column(column, justify="right")
-    for name, found in sorted(survey.types.items(), key=lambda each: -each[1].size_bytes):
+    for name, found in _by_size(survey):
         share = f"{found.keys / survey.seen:.1%}"
         types.add_row(name, f"{found.keys:,}", share, decimal(found.size_bytes), f"{found.without_ttl:,}")
         for key in found.largest():
@@ -158,8 +162,35 @@ def tables(survey: Survey) -> Group:
     return Group(types, "", largest)
 
 
+def document_of(survey: Survey, *, complete: bool) -> dict[str, object]:
+    """Return the result of `--json`. docs/tools.md promises its fields."""
+    types = [
+        {
+            "type": name,
+            "keys": found.keys,
+            "size_bytes": found.size_bytes,
+            "without_ttl": found.without_ttl,
+            "largest": [
+                {
+                    "key": text_of(key.name),
+                    "key_base64": base64.b64encode(key.name).decode(),
+                    "database": key.database,
+                    "elements": key.elements,
+                    "size_bytes": key.size_bytes,
+                }
+                for key in found.largest()
+            ],
+        }
+        for name, found in _by_size(survey)
+    ]
+    return {"complete": complete, "keys": survey.seen, "keys_total": survey.total, "types": types}
+
+
+def _by_size(survey: Survey) -> list[tuple[str, Type]]:
+    return sorted(survey.types.items(), key=lambda each: -each[1].size_bytes)
+
+
 def name_text(name: bytes) -> str:
     """Return the name of a key for a terminal: without control characters, and not too long."""
-    text = name[: 4 * NAME_MAX].decode("utf-8", "backslashreplace")
-    text = "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+    text = printable(text_of(name[: 4 * NAME_MAX]))
     return text if len(text) <= NAME_MAX else f"{text[: NAME_MAX - 3]}..."

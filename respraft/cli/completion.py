@@ -5,6 +5,8 @@ from pathlib import Path
 
 import shtab
 
+from respraft.cli.parser import file_name
+
 
 def script(parser: argparse.ArgumentParser, shell: str) -> str:
     """Return the script for a shell."""
@@ -19,5 +21,5 @@ def _complete_paths(parser: argparse.ArgumentParser) -> None:
         if isinstance(action, argparse._SubParsersAction):
             for command in action.choices.values():
                 _complete_paths(command)
-        elif action.type is Path:
+        elif action.type in (Path, file_name) or action.dest in ("socket", "source"):
             action.complete = shtab.FILE  # type: ignore[attr-defined]

@@ -1,7 +1,7 @@
 """The subcommands that save and move data: backup, restore, verify, export and import.
 
-This module parses the arguments, shows the progress and the result, and turns errors into one line. The work
-is in `backup/` and `migration/`, which it imports only when they are needed.
+This module parses the arguments, and shows the progress and the result. The work is
+in `backup/` and `migration/`, which it imports only when they are needed.
 
 Exit codes are those of `main.py`. A wrong file, version, password or permission is 2, and nothing was
 changed.
@@ -9,18 +9,22 @@ changed.
 
 import argparse
 import contextlib
+import re
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
-from respraft.cli.inspection import add_server
+from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
+from respraft.cli.output import Failed, add_json, print_json, run_tool, say, warn
+from respraft.cli.parser import file_name
 from respraft.config.values import MIB, ConfigError
-from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.exit_codes import EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
 if TYPE_CHECKING:
     from respraft.migration.export import Exported
+    from respraft.net.client import Server
     from respraft.storage.state_directory import StateDirectories
 
 
@@ -40,14 +44,15 @@ STANDARD_STREAM: Final = Path("-")
 
 def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     """Add the commands to the parser of `respraft`. Each one sets `run`."""
-    backup = commands.add_parser(
+    backup = add_tool(
+        commands,
         "backup",
-        help="save the data of a running cluster in a file",
+        summary="save the data of a running cluster in a file",
         description="Save all data in one compressed file, while the cluster serves clients. The backup "
         "contains each write that was acknowledged before the command began.",
     )
-    add_server(backup)
-    backup.add_argument("file", type=Path, metavar="FILE", help="a new file; - is standard output")
+    add_address(backup)
+    backup.add_argument("file", type=file_name, metavar="FILE", help="a new file; - is standard output")
     backup.add_argument(
         "--speed",
         type=int,
@@ -68,8 +73,10 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         description="Fill the empty data directory of a node from a backup. The node then founds a new "
         "cluster with this data.",
     )
-    restore.add_argument("file", type=Path, metavar="FILE", help="the backup; - is standard input")
-    restore.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    restore.add_argument("file", type=file_name, metavar="FILE", help="the backup; - is standard input")
+    restore.add_argument(
+        "--config", type=file_name, required=True, metavar="FILE", help="the node's TOML file"
+    )
     restore.set_defaults(run=_restore)
 
     verify = commands.add_parser(
@@ -78,18 +85,20 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         description="Restore a backup into a scratch directory, compare the checksum of each file, and read "
         "every row. The scratch directory is removed at the end.",
     )
-    verify.add_argument("file", type=Path, metavar="FILE", help="the backup; - is standard input")
+    verify.add_argument("file", type=file_name, metavar="FILE", help="the backup; - is standard input")
     _add_scratch(verify)
+    add_json(verify)
     verify.set_defaults(run=_verify)
 
-    export = commands.add_parser(
+    export = add_tool(
+        commands,
         "export",
-        help="write all data as an RDB file, which Redis loads",
+        summary="write all data as an RDB file, which Redis loads",
         description="Write an RDB file with all keys, their TTLs and the function libraries. "
         "The file has the oldest format that holds the data. The cluster serves clients meanwhile.",
     )
-    add_server(export, ", or the file of a backup")
-    export.add_argument("file", type=Path, metavar="FILE.rdb", help="a new file")
+    add_address(export, ". Or the file of a backup")
+    export.add_argument("file", type=file_name, metavar="FILE.rdb", help="a new file; - is standard output")
     export.add_argument(
         "--for",
         dest="loader",
@@ -105,9 +114,10 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
 
 def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
-    load = commands.add_parser(
+    load = add_tool(
+        commands,
         "import",
-        help="import an RDB file or an AOF, or replicate a running Redis server",
+        summary="import an RDB file or an AOF, or replicate a running Redis server",
         description="Import an RDB file or an AOF of Redis up to 8.8 or Valkey up to 9.1. Or follow a "
         "running server, until you press Ctrl-C or until the copy is up to date. Keys with the same names "
         "are replaced, and other keys stay. So the command can be repeated. If anything is left out, it is "
@@ -116,10 +126,10 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     load.add_argument(
         "source",
         metavar="SOURCE",
-        help="a file, an AOF directory, or redis://[[user]:password@]host:port of a running server "
-        "(rediss:// for TLS); - is standard input",
+        help="a file, an AOF directory, or the address of a running server, in the forms of ADDRESS; - is "
+        "standard input. The connection options are only for the cluster",
     )
-    add_server(load)
+    add_address(load, only_one=True)
     load.add_argument(
         "--until-equal", action="store_true", help="exit when the copy of a running server is up to date"
     )
@@ -139,44 +149,41 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         ("--source-cert", "client certificate for the source"),
         ("--source-key", "its private key, unless the file of the certificate has it"),
     ):
-        load.add_argument(option, type=Path, metavar="FILE", help=text)
+        load.add_argument(option, type=file_name, metavar="FILE", help=text)
     _add_scratch(load)
     load.set_defaults(run=_import)
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
+    return run_tool(_run, arguments)
+
+
+def _run(arguments: argparse.Namespace) -> int:
     from respraft.backup.archive import BadBackup
-    from respraft.net.client import ServerFailed, ServerRefused
     from respraft.storage.interface import StartRefused, StorageFailed
 
     command: Callable[[argparse.Namespace], int | None] = arguments.run
+    scratch = getattr(arguments, "scratch", None)
+    if scratch is not None and not scratch.is_dir():
+        raise ConfigError(f"--scratch: {scratch} is no directory. Create it, or name another one")
     try:
         return command(arguments) or 0
     except BadBackup as error:
-        return _failed(f"{arguments.file}: {error}", EXIT_WRONG)
-    except (ServerRefused, StartRefused) as error:
-        return _failed(str(error), EXIT_WRONG)
-    except ServerFailed as error:
-        return _failed(str(error), EXIT_FAILED)
+        name = _backup_file(arguments) if arguments.command == "export" else getattr(arguments, "file", None)
+        raise Failed(f"{name or 'the snapshot'}: {error}", EXIT_WRONG) from error
+    except StartRefused as error:
+        raise Failed(str(error), EXIT_WRONG) from error
     except StorageFailed as error:
-        return _failed(str(error), EXIT_STORAGE_FAILED)
-    except OSError as error:
-        named = f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error)
-        return _failed(named, EXIT_WRONG if isinstance(error, PermissionError) else EXIT_STORAGE_FAILED)
-    except KeyboardInterrupt:
-        return _failed("stopped. Nothing was changed", EXIT_FAILED)
-
-
-def _failed(text: str, code: int) -> int:
-    print(f"respraft: {text}", file=sys.stderr)
-    return code
+        raise Failed(str(error), EXIT_STORAGE_FAILED) from error
+    except KeyboardInterrupt as error:
+        raise Failed("stopped. Nothing was changed") from error
 
 
 def _add_scratch(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--scratch",
-        type=Path,
+        type=file_name,
         metavar="DIR",
         help="scratch directory with space for all data (default: the directory for temporary files)",
     )
@@ -185,22 +192,31 @@ def _add_scratch(parser: argparse.ArgumentParser) -> None:
 def _backup(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import pack
     from respraft.backup.download import opened
+    from respraft.cli.connect import reach_for_all_databases
     from respraft.cli.progress import shown
-    from respraft.net.client import parse_server
 
-    server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
+    servers = _servers_before_file(arguments)
     if arguments.speed < 0:
         raise ConfigError(f"--speed is {arguments.speed}; it must be 0 or higher")
-    speed = arguments.speed * MIB
-    with (
-        _new_file(arguments.file) as file,
-        opened(server, stale=arguments.stale, bytes_per_second=speed) as snapshot,
-        shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
-    ):
-        pack(file, snapshot.manifest, snapshot.read, advance)
+    with _new_file(arguments.file) as file:
+        server = reach_for_all_databases(servers)
+        with (
+            opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
+            shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
+        ):
+            pack(file, snapshot.manifest, snapshot.read, advance)
     if arguments.file != STANDARD_STREAM:
-        print(f"Saved the data of {server.address} in {arguments.file}.")
-        print(f"Next: check it with `respraft verify {arguments.file}`.")
+        say(f"Saved the data of {server.address} in {arguments.file}.")
+        say(f"Next: check it with `respraft verify {arguments.file}`.")
+
+
+def _servers_before_file(arguments: argparse.Namespace) -> list["Server"]:
+    """Return the servers of a command whose last argument is a new file. That must not be an address."""
+    from respraft.cli.connect import servers_of
+
+    if not names_server(arguments) and re.fullmatch(r"[^/]*:\d+|localhost|[\d.]{7,}", str(arguments.file)):
+        raise ConfigError("the only argument looks like an address. Name the new file after it")
+    return servers_of(arguments, has_files=True)
 
 
 def _restore(arguments: argparse.Namespace) -> None:
@@ -220,7 +236,7 @@ def _restore(arguments: argparse.Namespace) -> None:
     ):
         node = restore(backup, config, advance)
     manifest = backup.manifest
-    print(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
+    say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
     print(f"Next: `respraft server --config {arguments.config}`. This node founds a new cluster.")
     others = [str(member.id) for member in config.cluster.members if member.id != node.id]
     if others:
@@ -240,25 +256,50 @@ def _verify(arguments: argparse.Namespace) -> None:
     ):
         report = verify(backup, arguments.scratch, advance)
     manifest = backup.manifest
-    print(
+    if arguments.json:
+        origin = {name: getattr(manifest, name) for name in ("cluster_id", "node_id", "version", "taken")}
+        content = {"index": report.index, "keys": report.keys, "size_bytes": manifest.size}
+        print_json({"file": str(arguments.file), "valid": True, **origin, **content})
+        return
+    say(
         f"{arguments.file} is complete and can be restored: {report.keys} keys of cluster "
         f"{manifest.cluster_id!r} as of {manifest.taken}, up to log entry {report.index}."
     )
 
 
 def _export(arguments: argparse.Namespace) -> None:
+    from respraft.cli.connect import reach_for_all_databases
+
+    backup = _backup_file(arguments)
+    servers = [] if backup else _servers_before_file(arguments)
     with _new_file(arguments.file) as file:
-        exported = _write_rdb(arguments, file, EXPORT_VERSIONS[arguments.loader])
-    print(f"Wrote {exported.keys} keys to {arguments.file}.")
-    print(f"{exported.server} and later versions load it.")
+        source = backup or reach_for_all_databases(servers)
+        exported = _write_rdb(source, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
+    tell = warn if arguments.file == STANDARD_STREAM else say
+    tell(f"Wrote {exported.keys} keys to {arguments.file}.")
+    tell(f"{exported.server} and later versions load it.")
     if exported.hashes_without_ttls:
-        print(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
+        tell(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
     if exported.reduced_streams:
-        print(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
+        tell(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
 
 
-def _write_rdb(arguments: argparse.Namespace, file: BinaryIO, newest: int = REDIS_8_8) -> "Exported":
-    """Write the data of a node, or of a backup, as an RDB file."""
+def _backup_file(arguments: argparse.Namespace) -> Path | None:
+    """Return the backup that `export` is to read, whether it exists or not. None: it is to read a node."""
+    from respraft.net.url import is_ip_address
+
+    words = address_words(arguments)
+    if len(words) != 1 or ":/" in words[0]:
+        return None
+    [word] = words
+    is_address = ":" in word or word == "localhost" or is_ip_address(word) or Path(word).is_socket()
+    return Path(word) if not is_address or Path(word).is_file() else None
+
+
+def _write_rdb(
+    source: "Server | Path", file: BinaryIO, directory: Path | None, newest: int = REDIS_8_8
+) -> "Exported":
+    """Write the data of a node, or of a backup, as an RDB file. `directory` is for scratch files."""
     import tempfile
 
     from respraft.backup.restore import open_state
@@ -266,31 +307,29 @@ def _write_rdb(arguments: argparse.Namespace, file: BinaryIO, newest: int = REDI
     from respraft.migration.export import export
     from respraft.storage.state_directory import StateDirectories
 
-    with tempfile.TemporaryDirectory(prefix="respraft-export-", dir=arguments.scratch) as scratch:
+    with tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory) as scratch:
         directories = StateDirectories(Path(scratch))
-        state = open_state(directories.path(_fetch(arguments, directories)))
+        state = open_state(directories.path(_fetch(source, directories)))
         with contextlib.closing(state), counted("Exporting keys", None) as advance:
             return export(state, file, advance, newest)
 
 
-def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> int:
+def _fetch(source: "Server | Path", directories: "StateDirectories") -> int:
     """Write the state of a node, or of a backup, to a new directory. Return its number."""
     from respraft.backup import archive, download
     from respraft.backup.restore import unpack
     from respraft.cli.progress import shown
-    from respraft.net.client import parse_server
 
-    if Path(arguments.server).is_file():
+    if isinstance(source, Path):
         with (
-            _existing_file(Path(arguments.server)) as file,
+            _existing_file(source) as file,
             archive.opened(file) as backup,
-            shown(f"Reading {arguments.server}", backup.manifest.size) as advance,
+            shown(f"Reading {source}", backup.manifest.size) as advance,
         ):
             return unpack(backup, directories, advance)
-    server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
     with (
-        download.opened(server, bytes_per_second=SPEED_MIB * MIB) as snapshot,
-        shown(f"Reading {server.address}", snapshot.manifest.size) as advance,
+        download.opened(source, bytes_per_second=SPEED_MIB * MIB) as snapshot,
+        shown(f"Reading {source.address}", snapshot.manifest.size) as advance,
     ):
         return snapshot.save(directories, advance)
 
@@ -298,7 +337,7 @@ def _fetch(arguments: argparse.Namespace, directories: "StateDirectories") -> in
 def _import(arguments: argparse.Namespace) -> int:
     from respraft.cli.data_import import run_import
 
-    return run_import(arguments, lambda file: _write_rdb(arguments, file))
+    return run_import(arguments, lambda server, file: _write_rdb(server, file, arguments.scratch))
 
 
 @contextlib.contextmanager
@@ -307,6 +346,8 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
     from respraft.storage.directory import new_file
 
     if path == STANDARD_STREAM:
+        if sys.stdout is None:
+            raise ConfigError("standard output is closed. Name a file")
         if sys.stdout.isatty():
             raise ConfigError("standard output is a terminal. Name a file, or redirect the output")
         yield sys.stdout.buffer
@@ -314,6 +355,8 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
         return
     if path.exists():
         raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
+    if not path.parent.is_dir():
+        raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")
     with new_file(path) as file:
         yield file
 
@@ -321,6 +364,8 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
 @contextlib.contextmanager
 def _existing_file(path: Path) -> Iterator[BinaryIO]:
     if path == STANDARD_STREAM:
+        if sys.stdin is None:
+            raise ConfigError("standard input is closed. Name a file")
         yield sys.stdin.buffer
         return
     try:

@@ -2,23 +2,25 @@
 
 import argparse
 import contextlib
+import re
 import shutil
 import signal
-import ssl
 import sys
 import tempfile
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
-from msgspec import structs
-
+from respraft.cli.connect import reach_for_all_databases, servers_of, sources_of
+from respraft.cli.connection_options import names_server
 from respraft.cli.data_verify import Export, verify
+from respraft.cli.output import warn
 from respraft.cli.progress import shown, status
-from respraft.config.secrets import read_secret
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
+from respraft.migration.export import Exported
 from respraft.migration.follow import Follower
 from respraft.migration.hold import Hold, NoHold
 from respraft.migration.import_files import (
@@ -34,7 +36,7 @@ from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
 from respraft.migration.target import SILENCE_S, Target
-from respraft.net.client import Connection, Server, ServerFailed, parse_server, parse_url
+from respraft.net.client import Connection, Server, ServerFailed
 from respraft.rdb.file_reader import READ_BYTES, RdbReader
 from respraft.rdb.primitives import BadValue
 from respraft.storage.interface import StorageFailed
@@ -45,10 +47,10 @@ CATCH_UP_S: Final = 10.0
 _FLUSH_FIRST: Final = "only FLUSHALL on the cluster before an import gives an exact copy"
 
 
-def run_import(arguments: argparse.Namespace, export: Export) -> int:
+def run_import(arguments: argparse.Namespace, export_of: Callable[[Server, BinaryIO], Exported]) -> int:
     """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
-    server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
-    source = _source(arguments)
+    source, server = _both_ends(arguments)
+    export = partial(export_of, server)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.ExitStack() as stack:
@@ -67,32 +69,26 @@ def run_import(arguments: argparse.Namespace, export: Export) -> int:
                 return EXIT_FAILED
             if not isinstance(error, BadValue):
                 raise
-            print(f"respraft: {error}. Nothing was changed", file=sys.stderr)
+            warn(f"{error}. Nothing was changed")
             return EXIT_WRONG
 
 
-def _source(arguments: argparse.Namespace) -> Server | None:
-    """Return the server to follow, or None for files. It never gets the password of the cluster."""
+def _both_ends(arguments: argparse.Namespace) -> tuple[Server | None, Server]:
+    """Return the server to follow, or None for files, and the node that gets the data."""
+    servers = servers_of(arguments, has_files=True)
     text: str = arguments.source
-    if "://" not in text and ("@" not in text or ":" not in text or Path(text).exists()):
-        return None
-    source = structs.replace(
-        parse_url(text), password_hint="name its file with --source-password-file, or put it into the address"
-    )
-    if arguments.source_password_file is not None:
-        password = read_secret("--source-password-file", arguments.source_password_file)
-        source = structs.replace(source, password=password)
-    if not (arguments.source_ca or arguments.source_cert or arguments.source_key):
-        return source
-    if not source.tls or (arguments.source_key and not arguments.source_cert):
-        raise ConfigError("certificates for the source need rediss://, and --source-key needs --source-cert")
-    try:
-        context = ssl.create_default_context(cafile=arguments.source_ca)
-        if arguments.source_cert:
-            context.load_cert_chain(arguments.source_cert, arguments.source_key)
-    except OSError as error:
-        raise ConfigError(f"--source-ca, --source-cert or --source-key cannot be loaded: {error}") from error
-    return structs.replace(source, tls_context=context)
+    if text == "-" and sys.stdin is None:
+        raise ConfigError("standard input is closed. Name a file")
+    may_be_address = ("@" in text and ":" in text) or re.fullmatch(r"[^/]+:\d+", text)
+    is_server = "://" in text or (may_be_address and not Path(text).exists()) or Path(text).is_socket()
+    sources = sources_of(arguments) if is_server else []
+    if {each.address for each in sources} & {each.address for each in servers}:
+        raise ConfigError("the source and the cluster have the same address. Name a node after the source")
+    server = reach_for_all_databases(servers)
+    if not names_server(arguments):  # Redis has the same default address, and its keys would be replaced.
+        with Connection(server) as connection:
+            connection.raft_status()
+    return reach_for_all_databases(sources) if sources else None, server
 
 
 class _Import:
@@ -156,16 +152,15 @@ class _Import:
     def show_failure(self, error: BaseException) -> None:
         reason = "stopped" if isinstance(error, KeyboardInterrupt) else str(error)
         if self._has_ended:
-            print(f"respraft: {reason}. The import has ended, but is not verified", file=sys.stderr)
+            warn(f"{reason}. The import has ended, but is not verified")
             return
         done = self.target.done
         for line in self.target.omissions.lines():
             print(line)
-        print(
-            f"respraft: {reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
+        warn(
+            f"{reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
             "commands were copied, and stay in the cluster. Run the import again. If the source "
-            f"deletes keys meanwhile, {_FLUSH_FIRST}",
-            file=sys.stderr,
+            f"deletes keys meanwhile, {_FLUSH_FIRST}"
         )
 
     def _begin(self, *, with_commands: bool) -> None:
@@ -176,10 +171,9 @@ class _Import:
         except NoHold as reason:
             if with_commands:
                 self.target.late_writes = LateWrites()
-                print(
-                    f"respraft: {reason}. Until then, the cluster expires keys during an import. Those that "
-                    "may be lost by that will be listed",
-                    file=sys.stderr,
+                warn(
+                    f"{reason}. Until then, the cluster expires keys during an import. Those that "
+                    "may be lost by that will be listed"
                 )
         self._importer.compat = self.target.compat()
 
@@ -204,10 +198,9 @@ class _Import:
                 if behind := self._follow_to_the_end(source, follower):
                     raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
                 if follower.is_cut_off:
-                    print(
-                        f"respraft: {source.address} is a replica that has no link to its master. The copy "
-                        "lacks what the master has written since the link broke",
-                        file=sys.stderr,
+                    warn(
+                        f"{source.address} is a replica that has no link to its master. The copy "
+                        "lacks what the master has written since the link broke"
                     )
                 if not self._verifies:
                     return []
@@ -220,10 +213,9 @@ class _Import:
 
     def _warn_of_present_keys(self) -> None:
         if count := self.target.count_keys():
-            print(
-                f"respraft: the cluster already has {count} keys. Those that the source lacks will stay, and "
-                f"its commands may add to them. If they are of an earlier import, {_FLUSH_FIRST}",
-                file=sys.stderr,
+            warn(
+                f"the cluster already has {count} keys. Those that the source lacks will stay, and "
+                f"its commands may add to them. If they are of an earlier import, {_FLUSH_FIRST}"
             )
 
     def _follow_to_the_end(self, source: Server, follower: Follower) -> int:
@@ -284,7 +276,7 @@ class _Import:
         if self._arguments.allow_incomplete:
             print("The copy lacks what is listed above, as --allow-incomplete permits.")
             return EXIT_OK
-        print("respraft: the copy lacks what is listed. --allow-incomplete accepts that", file=sys.stderr)
+        warn("the copy lacks what is listed. --allow-incomplete accepts that")
         return EXIT_INCOMPLETE
 
 

@@ -1,21 +1,15 @@
 """The subcommands that examine a running server: status, bigkeys and bench.
 
-This module parses the arguments, shows the result, and turns errors into one line. Exit codes are those of
-`main.py`.
+This module parses the arguments, and shows the result. Exit codes are those of `main.py`.
 """
 
 import argparse
-import sys
-from collections.abc import Callable
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+import contextlib
+from typing import Final
 
+from respraft.cli.connection_options import add_address, add_tool
+from respraft.cli.output import add_json, print_json, run_tool
 from respraft.config.values import ConfigError
-from respraft.exit_codes import EXIT_FAILED, EXIT_WRONG
-
-if TYPE_CHECKING:
-    from respraft.net.client import Server
-
 
 WATCH_S_MAX: Final = 3600
 
@@ -32,13 +26,15 @@ PREFIX: Final = "respraft-bench:"
 
 def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     """Add the commands to the parser of `respraft`. Each one sets `look`."""
-    status = commands.add_parser(
+    status = add_tool(
+        commands,
         "status",
-        help="show the whole cluster, what is wrong, and what to do",
+        summary="show the whole cluster, what is wrong, and what to do",
         description="Ask each member of a cluster for its state, and say what is wrong and what to do. "
         "The exit code is 1 if something is wrong, otherwise 0.",
     )
-    add_server(status)
+    add_address(status)
+    add_json(status)
     status.add_argument(
         "--watch",
         type=float,
@@ -46,28 +42,33 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         const=1.0,
         default=0.0,
         metavar="SECONDS",
-        help="refresh until Ctrl-C, each second by default",
+        help="refresh until Ctrl-C, each second by default. With --json, print one line each time",
     )
     status.set_defaults(look=_status)
 
-    bigkeys = commands.add_parser(
+    bigkeys = add_tool(
+        commands,
         "bigkeys",
-        help="show the largest keys, and how many keys there are of each type",
-        description="Read all keys of all databases, in small steps. If you press Ctrl-C, the command ends "
-        "and shows what it has found so far. Sizes are those of MEMORY USAGE.",
+        summary="show the largest keys, and how many keys there are of each type",
+        description="Read all keys in small steps: those of all databases, unless the address or -n names "
+        "one. If you press Ctrl-C, the command ends and shows what it has found so far. Sizes "
+        "are those of MEMORY USAGE.",
     )
-    add_server(bigkeys)
+    add_address(bigkeys)
+    add_json(bigkeys)
     bigkeys.set_defaults(look=_bigkeys)
 
-    bench = commands.add_parser(
+    bench = add_tool(
+        commands,
         "bench",
-        help="measure the speed of a few commands",
+        summary="measure the speed of a few commands",
         description="Send SET, GET, INCR and HSET with one client and with many. Show throughput "
         "and latency. This command needs a processor core of its own, so run "
         "it on another host than the nodes. Otherwise its figures are too low. All its keys begin with a "
         "prefix. The command removes them at the end, also after Ctrl-C.",
     )
-    add_server(bench)
+    add_address(bench)
+    add_json(bench)
     bench.add_argument(
         "--seconds",
         type=float,
@@ -85,78 +86,61 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     bench.set_defaults(look=_bench)
 
 
-def add_server(parser: argparse.ArgumentParser, alternative: str = "") -> None:
-    """Add the arguments that name a server."""
-    parser.add_argument(
-        "server",
-        metavar="HOST:PORT",
-        help=f"client address of a node (rediss://HOST:PORT for TLS){alternative}",
-    )
-    parser.add_argument("--user", default="", metavar="NAME", help="name of a Redis user (default: default)")
-    parser.add_argument(
-        "--password-file",
-        type=Path,
-        metavar="FILE",
-        help="file that contains only the password. Or set the environment variable REDISCLI_AUTH",
-    )
-
-
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
-    from respraft.net.client import ServerFailed, ServerRefused, parse_server
-
-    look: Callable[[Server, argparse.Namespace], int] = arguments.look
-    server = parse_server(arguments.server, user=arguments.user, password_file=arguments.password_file)
-    try:
-        return look(server, arguments)
-    except ServerFailed as error:
-        print(f"respraft: {error}", file=sys.stderr)
-        return EXIT_WRONG if isinstance(error, ServerRefused) else EXIT_FAILED
-    except KeyboardInterrupt:
-        return EXIT_FAILED
+    return run_tool(arguments.look, arguments)
 
 
-def _status(server: "Server", arguments: argparse.Namespace) -> int:
-    from respraft.cli.status import show
+def _status(arguments: argparse.Namespace) -> int:
+    from respraft.cli.connect import servers_of
+    from respraft.cli.status import show, watch
     from respraft.net.client import ServerFailed, ServerRefused
 
+    servers = servers_of(arguments)
     if not 0 <= arguments.watch <= WATCH_S_MAX:
         raise ConfigError(f"--watch is {arguments.watch:g}; it must be between 0 and {WATCH_S_MAX}")
+    if arguments.watch:
+        with contextlib.suppress(KeyboardInterrupt):
+            watch(servers, arguments.watch, as_json=arguments.json)
+        return 0
     try:
-        return show(server, watch_s=arguments.watch)
+        return show(servers, as_json=arguments.json)
     except ServerRefused:
         raise
     except ServerFailed as error:
         raise ServerFailed(f"{error}. Name another node of the cluster") from error
-    except KeyboardInterrupt:
-        return 0
 
 
-def _bigkeys(server: "Server", _arguments: argparse.Namespace) -> int:
+def _bigkeys(arguments: argparse.Namespace) -> int:
     from rich.console import Console
 
-    from respraft.cli.bigkeys import Survey, tables
+    from respraft.cli.bigkeys import Survey, document_of, tables
+    from respraft.cli.connect import first_answer, servers_of
     from respraft.cli.progress import counted
     from respraft.net.client import Connection
 
-    with Connection(server) as connection:
+    with first_answer(servers_of(arguments), Connection) as connection:
         survey = Survey(connection)
         stopped = False
-        with counted(f"Reading the keys of {server.address}", survey.total) as advance:
+        with counted(f"Reading the keys of {connection.server.address}", survey.total) as advance:
             try:
                 survey.run(advance)
             except KeyboardInterrupt:
                 stopped = True
+    if arguments.json:
+        print_json(document_of(survey, complete=not stopped))
+        return 0
     print(f"{survey.seen:,} keys{f' of {survey.total:,}, because you stopped this' if stopped else ''}\n")
     if survey.seen:
         Console(highlight=False).print(tables(survey))
     return 0
 
 
-def _bench(server: "Server", arguments: argparse.Namespace) -> int:
+def _bench(arguments: argparse.Namespace) -> int:
     from rich.console import Console
 
-    from respraft.cli.bench import cleaned, measure, spare_others, table_of, workloads
+    from respraft.cli.bench import cleaned, document_of, measure, spare_others, table_of, workloads
+    from respraft.cli.connect import reach, servers_of
     from respraft.cli.progress import status
 
     if not 0 < arguments.seconds <= SECONDS_MAX:
@@ -165,9 +149,11 @@ def _bench(server: "Server", arguments: argparse.Namespace) -> int:
         raise ConfigError(f"--clients is {arguments.clients}; it must be between 1 and {CLIENTS_MAX}")
     if not arguments.prefix:
         raise ConfigError("--prefix is empty. Without a prefix, the command could remove your own keys")
+    server = reach(servers_of(arguments))
     if arguments.prefix != PREFIX:
         spare_others(server, arguments.prefix)
     measured = []
+    stopped = False
     with cleaned(server, arguments.prefix), status("Connecting") as show:
         try:
             for load in workloads(arguments.clients):
@@ -176,7 +162,12 @@ def _bench(server: "Server", arguments: argparse.Namespace) -> int:
                     (load, measure(server, load, seconds=arguments.seconds, prefix=arguments.prefix))
                 )
         except KeyboardInterrupt:
-            print("Stopped.")
+            stopped = True
+    if arguments.json:
+        print_json(document_of(measured, complete=not stopped))
+        return 0
+    if stopped:
+        print("Stopped.")
     if measured:
         Console(highlight=False).print(table_of(measured))
     return 0

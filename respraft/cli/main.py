@@ -16,14 +16,14 @@ Exit codes:
 
 import argparse
 import logging
-import re
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final
 
 from respraft import version as build
-from respraft.cli import data, inspection
+from respraft.cli import data, inspection, member_options
+from respraft.cli.parser import Parser
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.loader import load
 from respraft.config.secrets import others_can_read
@@ -36,12 +36,6 @@ DEFAULT_PORT: Final = 7001
 DEFAULT_DIRECTORY: Final = Path("data")
 
 _LOG: Final = logging.getLogger("respraft.cli")
-
-
-class _Parser(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        """Exit with a message that has no password. argparse repeats the arguments that it does not take."""
-        super().error(re.sub(r"://.*@", "://...@", message, flags=re.DOTALL))
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -72,7 +66,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def make_parser() -> argparse.ArgumentParser:
     """Return the parser of the program. The manual page and the shells' completion are made from it."""
-    parser: argparse.ArgumentParser = _Parser(
+    parser: argparse.ArgumentParser = Parser(
         prog="respraft", description="A consensus server that speaks the Redis protocol."
     )
     version = f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
@@ -109,6 +103,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     _add_rescue_parsers(commands)
     inspection.add_parsers(commands)
+    member_options.add_parsers(commands)
     data.add_parsers(commands)
     completion = commands.add_parser(
         "completion",

@@ -15,6 +15,9 @@ from rich.progress import (
     TimeRemainingColumn,
     TransferSpeedColumn,
 )
+from rich.text import Text
+
+from respraft.logs import printable
 
 
 @contextmanager
@@ -44,19 +47,19 @@ def counted(text: str, total: int | None) -> Iterator[Callable[[int], object]]:
 @contextmanager
 def status(text: str) -> Iterator[Callable[[str], object]]:
     """Show a line that changes. Yields a function that gets the new line."""
-    with Console(stderr=True).status(text) as line:
-        yield line.update
+    with Console(stderr=True).status(Text(printable(text))) as line:
+        yield lambda new: line.update(Text(printable(new)))
 
 
 @contextmanager
 def _shown(
     text: str, total: int | None, *columns: ProgressColumn, transient: bool = False
 ) -> Iterator[Callable[[int], object]]:
-    first = (SpinnerColumn(), TextColumn("{task.description}"))
+    first = (SpinnerColumn(), TextColumn("{task.description}", markup=False))
     console = Console(stderr=True)
     if transient and not console.is_terminal:
         yield lambda _size: None
         return
     with Progress(*first, *columns, console=console, transient=transient) as progress:
-        task = progress.add_task(text, total=total)
+        task = progress.add_task(printable(text), total=total)
         yield lambda size: progress.advance(task, size)

@@ -1,7 +1,7 @@
 """`respraft status`: the whole cluster in a table, with sentences that say what is wrong and what to do."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from rich.console import Console, Group, RenderableType
@@ -9,8 +9,11 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from respraft.cli.survey import at, survey, survey_any
+from respraft.cli.output import print_failure, print_json
+from respraft.cli.survey import at, survey_any
 from respraft.config.values import MIB
+from respraft.exit_codes import EXIT_FAILED, EXIT_OK
+from respraft.logs import printable
 from respraft.net.client import Server, ServerFailed
 from respraft.server.stats.diagnosis import Verdict, end_of_log, judge, level_of
 from respraft.server.stats.node_view import NodeView
@@ -32,8 +35,8 @@ def table_of(nodes: Sequence[NodeView]) -> Table:
         table.add_column(column, justify="right", no_wrap=True)
     last_index = end_of_log(nodes)
     for node in nodes:
-        state = Text(node.summary, "green" if node.takes_part else "red")
-        row: list[str | Text] = [str(node.id), Text(node.address), state, Text(node.version)]
+        state = Text(printable(node.summary), "green" if node.takes_part else "red")
+        row: list[str | Text] = [str(node.id), _text(node.address), state, _text(node.version)]
         if node.answers:
             row += [
                 str(max(0, last_index - node.applied_index)),
@@ -64,26 +67,94 @@ def picture(nodes: Sequence[NodeView], verdict: Verdict) -> Group:
 def _list_of(sentences: Sequence[str]) -> Table:
     table = Table(box=None, pad_edge=False, show_header=False)
     for sentence in sentences:
-        table.add_row("-", Text(sentence))
+        table.add_row("-", _text(sentence))
     return table
 
 
-def show(server: Server, *, watch_s: float = 0.0) -> int:
-    """Print the cluster, once or until Ctrl-C. Return 0 if it works and nothing is wrong."""
-    console = Console(highlight=False)
-    if not watch_s:
-        nodes = survey(server)
-        verdict = judge(nodes)
-        console.print(picture(nodes, verdict))
-        return 0 if verdict.works and not verdict.findings else 1
-    servers = [server]  # Others can answer when the first one has died.
-    with Live(console=console, auto_refresh=False) as live:
-        while True:
-            try:
-                nodes = survey_any(servers)
-                reached = [node for node in nodes if node.answers and not node.unreached]
-                servers = [server, *(at(server, node.address) for node in reached)]
-                live.update(picture(nodes, judge(nodes)), refresh=True)
-            except ServerFailed as error:
-                live.update(Text(str(error), style="red"), refresh=True)
-            time.sleep(watch_s)
+def _text(text: str) -> Text:
+    return Text(printable(text))
+
+
+def document_of(nodes: Sequence[NodeView], verdict: Verdict) -> dict[str, object]:
+    """Return the result of `--json`. docs/tools.md promises its fields."""
+    last_index = end_of_log(nodes)
+    leaders = [node.id for node in nodes if node.role == "leader" and node.takes_part]
+    return {
+        "healthy": _is_healthy(verdict),
+        "works": verdict.works,
+        "headline": verdict.headline,
+        "findings": verdict.findings,
+        "notes": verdict.notes,
+        "leader_id": max(leaders, key=[node.leader for node in nodes].count, default=None),
+        "feature_level": level_of(nodes) or None,
+        "members": [_member_of(node, last_index) for node in nodes],
+    }
+
+
+def _member_of(node: NodeView, last_index: int) -> dict[str, object]:
+    reported = {
+        "role": node.role,
+        "leader_id": node.leader or None,
+        "version": node.version,
+        "last_index": node.last_index,
+        "applied_index": node.applied_index,
+        "behind": max(0, last_index - node.applied_index),
+        "fsync_ms": round(node.fsync_ms, 3) or None,
+        "disk_free_bytes": node.disk_free_bytes,
+        "reply_ms": None if node.unreached else round(node.reply_ms, 3),
+    }
+    return {
+        "id": node.id,
+        "client": node.address,
+        "voter": node.voter,
+        "state": node.state,
+        "unreached": node.unreached or None,
+        **(reported if node.answers else dict.fromkeys(reported)),
+    }
+
+
+def _is_healthy(verdict: Verdict) -> bool:
+    return verdict.works and not verdict.findings
+
+
+def show(servers: Sequence[Server], *, as_json: bool) -> int:
+    """Print the cluster. Return 0 if it works and nothing is wrong."""
+    nodes = survey_any(servers)
+    verdict = judge(nodes)
+    if as_json:
+        print_json(document_of(nodes, verdict))
+    else:
+        Console(highlight=False).print(picture(nodes, verdict))
+    return EXIT_OK if _is_healthy(verdict) else EXIT_FAILED
+
+
+def watch(servers: Sequence[Server], pause_s: float, *, as_json: bool) -> None:
+    """Print the cluster again and again, until Ctrl-C. In JSON, each time is one line."""
+    if as_json:
+        for found in _surveys(servers, pause_s):
+            if isinstance(found, ServerFailed):
+                print_failure(str(found), EXIT_FAILED)
+            else:
+                print_json(document_of(found, judge(found)))
+        return
+    with Live(console=Console(highlight=False), auto_refresh=False) as live:
+        for found in _surveys(servers, pause_s):
+            if isinstance(found, ServerFailed):
+                live.update(Text(printable(str(found)), style="red"), refresh=True)
+            else:
+                live.update(picture(found, judge(found)), refresh=True)
+
+
+def _surveys(named: Sequence[Server], pause_s: float) -> Iterator[list[NodeView] | ServerFailed]:
+    found: list[Server] = []  # They can answer when the named ones have died.
+    while True:
+        try:
+            nodes = survey_any([*named, *found])
+        except ServerFailed as error:
+            yield error
+        else:
+            reached = [node.address for node in nodes if node.answers and not node.unreached]
+            known = {server.address for server in named}
+            found = [at(named[0], address) for address in reached if address not in known]
+            yield nodes
+        time.sleep(pause_s)

@@ -8,15 +8,24 @@ Then the report counts that the other nodes have of it (`monitoring/node_reports
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
 import msgspec
 
+from respraft.cli.connect import first_answer, no_member
 from respraft.compat import VERSION_OF_LEVEL
-from respraft.config.values import parse_address
-from respraft.net.client import Connection, Server, ServerFailed, ServerRefused, ServerStopped
+from respraft.config.values import ConfigError, parse_address
+from respraft.net.client import (
+    Connection,
+    Server,
+    ServerFailed,
+    ServerRefused,
+    ServerStopped,
+    WrongServer,
+    fields_of,
+    text_of,
+)
 from respraft.peer.failure import Cause
 from respraft.server.stats.node_view import (
     CONNECTED,
@@ -63,19 +72,16 @@ def survey(server: Server) -> list[NodeView]:
     """Return all members. Raises ServerFailed if `server` does not answer."""
     begin_s = time.monotonic()
     with Connection(server, silence_s=SILENCE_S) as connection:
-        reply = connection.demand("RAFT.STATUS")
+        rows = map(fields_of, connection.raft_status()["members"])
         first = _ask_on(connection)
-    status = dict(zip(reply[::2], reply[1::2], strict=True))
-    rows = [dict(zip(each[::2], each[1::2], strict=True)) for each in status[b"members"]]
-    members = [NodeView(row[b"id"], row[b"client"].decode(), bool(row[b"voter"])) for row in rows]
+    server = connection.server
+    members = [NodeView(row["id"], text_of(row["client"]), bool(row["voter"])) for row in rows]
     if not members and first.own.link_failures:
         return [replace(first.own, address=server.address)]
     if not members:
-        raise ServerFailed(
-            f"the node at {server.address} belongs to no cluster yet. RAFT.EVENTS says what it waits for"
-        )
+        raise no_member(server)
     with ThreadPoolExecutor(len(members)) as threads:
-        found = threads.map(lambda member: _ask(at(server, member.address)), members)
+        found = threads.map(lambda member: _ask_at(server, member.address), members)
         picture = _Survey(first, members, dict(zip([member.id for member in members], found, strict=True)))
         end_s = time.monotonic() + FRESH_S + 1
         while picture.awaits_reports(begin_s) and time.monotonic() < end_s:
@@ -85,17 +91,14 @@ def survey(server: Server) -> list[NodeView]:
 
 
 def survey_any(servers: Sequence[Server]) -> list[NodeView]:
-    """Ask one server after the other until one of them answers. Raises the last ServerFailed if none does."""
-    for server in servers[:-1]:
-        with suppress(ServerFailed):
-            return survey(server)
-    return survey(servers[-1])
+    """Return all members, as the first server that answers knows them. Raises ServerFailed."""
+    return first_answer(servers, survey)
 
 
 def at(server: Server, address: str) -> Server:
     """Return another node. The login is the same for all nodes."""
     host, port = parse_address(address)
-    return msgspec.structs.replace(server, host=host, port=port)
+    return msgspec.structs.replace(server, host=host, port=port, path="")
 
 
 class _Survey:
@@ -204,12 +207,21 @@ def _peer_address(answer: _Answer, node_id: int) -> tuple[str, str] | None:
     return (fields["addr"], fields["port"]) if "addr" in fields else None
 
 
+def _ask_at(server: Server, address: str) -> _Answer | _Miss:
+    try:
+        return _ask(at(server, address))
+    except ConfigError:  # A node of the library may have no client port.
+        return _Miss("it announces no client address")
+
+
 def _ask(server: Server) -> _Answer | _Miss:
     try:
         with Connection(server, silence_s=SILENCE_S) as connection:
             return _ask_on(connection)
     except ServerStopped as error:
         return _Miss(str(error), STOPPED)
+    except WrongServer as error:
+        return _Miss(str(error))
     except ServerRefused as error:
         return _Miss(str(error), REFUSING)
     except ServerFailed as error:
@@ -228,7 +240,7 @@ def _ask_on(connection: Connection) -> _Answer:
         own = others.pop(int(info["raft_node_id"]), None) or _view_of_older_release(info)
         ahead_ms = int(info.get("raft_clock_ms", begin_ms)) - begin_ms
     except (KeyError, ValueError, msgspec.DecodeError) as error:
-        raise ServerFailed(f"{connection.server.address} is no respraft node") from error
+        raise WrongServer(f"{connection.server.address} is no respraft node") from error
     others = {
         node_id: replace(report, clock_ms=report.clock_ms + ahead_ms, reply_ms=took_ms)
         for node_id, report in others.items()

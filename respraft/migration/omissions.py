@@ -3,6 +3,7 @@
 from collections import Counter
 from typing import Final
 
+from respraft.logs import printable
 from respraft.migration.commands import Command, name_of
 
 LISTED_MAX: Final = 100
@@ -43,4 +44,4 @@ class Omissions:
             lines += [f"  {line}" for line in listed]
             if 0 < len(listed) < self.counts[kind]:
                 lines.append(f"  and {self.counts[kind] - len(listed)} more")
-        return lines
+        return [printable(line) for line in lines]

@@ -1,36 +1,38 @@
 """The Redis client of the command line. It talks to respraft, or to Redis itself.
 
-It is blocking, and parses replies with hiredis. `parse_server` reads what operators type:
-
-    host:port
-    redis://[[user]:password@]host:port      rediss:// uses TLS
-
-The password can also come from a file, or from the environment variable REDISCLI_AUTH, as with redis-cli.
-Other users of the host can see the arguments of a program.
+It is blocking, and parses replies with hiredis. `url.py` reads what operators type.
 """
 
-import os
 import select
 import socket
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
-from urllib.parse import unquote
 
 import hiredis
 import msgspec
 
-from respraft.config.secrets import read_secret
-from respraft.config.values import ConfigError, parse_address
+from respraft.net.url import DEFAULT_HOST, DEFAULT_PORT, Url, parse_urls
 
 CONNECT_S: Final = 5.0
+LOGIN_S: Final = 20.0
+"""How long a server may take for the TLS handshake and the login. Other programs may never answer."""
+
 SILENCE_S: Final = 60.0
 """How long the server may take for a reply. respraft answers sooner, also without a leader."""
 
 READ_BYTES: Final = 1 << 20
 
 PASSWORD_VARIABLE: Final = "REDISCLI_AUTH"
+
+_HINTS: Final = {
+    "password": f"name its file with --password-file, or set the environment variable {PASSWORD_VARIABLE}",
+    "tls": ", or add --tls",
+    "authority": "--cacert",
+    "name": "Give a name that the certificate has with --sni",
+    "certificate": "--cert and --key",
+}
 
 
 class ServerFailed(Exception):
@@ -39,6 +41,10 @@ class ServerFailed(Exception):
 
 class ServerRefused(ServerFailed):
     """The server does not accept the password or a command."""
+
+
+class WrongServer(ServerRefused):
+    """The program at the address is of another kind, differs in its use of TLS, or is not trusted."""
 
 
 class ServerStopped(ServerFailed):
@@ -54,75 +60,92 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
 
     host: str
     port: int
+    path: str = ""
+    """A Unix socket, in place of host and port. It never has TLS."""
     user: str = ""
     password: str = ""
+    may_be_open: bool = False
+    """Whether a server that has no password is accepted although `password` is set, as by redis-cli."""
+    database: int | None = None
+    """The database that the operator has named. `Connection` does not select it."""
     tls: bool = False
     tls_context: ssl.SSLContext | None = None
     """None: trust the authorities of the system, and show no certificate."""
-    password_hint: str = (
-        f"name its file with --password-file, or set the environment variable {PASSWORD_VARIABLE}"
-    )
-    """What to do if the server needs a password."""
+    tls_name: str = ""
+    """The name that the certificate must have. Empty: the host."""
+    login_s: float = LOGIN_S
+    hints: Mapping[str, str] = msgspec.field(default_factory=lambda: _HINTS)
+    """The options that errors propose."""
+
+    def __repr__(self) -> str:
+        return f"Server({self.address})"
 
     @property
     def address(self) -> str:
-        """Return host:port, for messages."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        """Return host:port, or the path, for messages."""
+        return self.path or (f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}")
 
     @property
-    def login(self) -> list[str]:
+    def login(self) -> list[bytes]:
         """Return the command that logs in. Without a password this is PING."""
         if not self.password:
-            return ["PING"]
-        return ["AUTH", self.user, self.password] if self.user else ["AUTH", self.password]
+            return [b"PING"]
+        words = filter(None, ("AUTH", self.user, self.password))
+        return [word.encode("utf-8", "surrogateescape") for word in words]
+
+    def context(self) -> ssl.SSLContext | None:
+        """Return the TLS context for a connection. None: no TLS."""
+        return (self.tls_context or client_context()) if self.tls and not self.path else None
 
 
-def parse_server(text: str, *, user: str = "", password_file: Path | None = None) -> Server:
-    """Return the server that an operator has named.
+def server_at(url: Url, *, user: str = "", password: str = "") -> Server:
+    """Return the server of an address. The user and the password count if the address has none.
 
-    Args:
-        text: `host:port`, or a `redis://` or `rediss://` URL.
-        user: Empty: the default user.
-        password_file: Contains only the password. None: the environment variable may have one.
-
-    Raises:
-        ConfigError: The text is not an address, or the file cannot be read.
+    In `redis://word@host`, the word is the password, as for redis-cli. It is the user if there is a password.
     """
-    if "://" in text or "@" in text:
-        named = parse_url(text)
+    if url.user and url.password is None and not password:
+        password = url.user
     else:
-        host, port = parse_address(text)
-        named = Server(host=host, port=port)
-    password = named.password or _password(password_file)
-    return msgspec.structs.replace(named, user=named.user or user, password=password)
-
-
-def parse_url(text: str) -> Server:
-    """Return the server of a URL, with no other password than its own.
-
-    Raises:
-        ConfigError: The text is no such URL. The message shows no part that may be a password.
-    """
-    scheme, _, rest = text.partition("://")
-    login, _, place = rest.rpartition("@")
-    address, slash, path = place.partition("/")
-    form = "write redis://[[user]:password@]host:port, or rediss:// for TLS"
-    if scheme not in ("redis", "rediss"):
-        raise ConfigError(f"the address has an unknown scheme; {form}")
-    try:
-        host, port = parse_address(address)
-    except ConfigError:
-        raise ConfigError(f"the address has no valid host and port; {form}") from None
-    if path:
-        raise ConfigError(f"{slash + path if path.isdigit() else 'the path'} after {address}: leave it out")
-    user, _, password = login.partition(":")
+        user, password = url.user or user, url.password or password
     return Server(
-        host=host, port=port, user=unquote(user), password=unquote(password), tls=scheme == "rediss"
+        host=url.host or DEFAULT_HOST,
+        port=url.port or DEFAULT_PORT,
+        path=url.path,
+        user=user,
+        password=password,
+        may_be_open=True,
+        database=url.database,
+        tls=url.tls,
     )
 
 
-def _password(file: Path | None) -> str:
-    return os.environ.get(PASSWORD_VARIABLE, "") if file is None else read_secret("--password-file", file)
+def parse_server(text: str) -> Server:
+    """Return the first server of a text, with no other password than its own. Raises ConfigError."""
+    return server_at(parse_urls(text)[0])
+
+
+def client_context(file: Path | None = None, directory: Path | None = None) -> ssl.SSLContext:
+    """Return a TLS context that trusts these authorities, or else those of the system. Raises OSError.
+
+    `ssl.create_default_context` would refuse, from Python 3.13 on, certificates that redis-cli accepts.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if file or directory:
+        context.load_verify_locations(file, directory)
+    else:
+        context.load_default_certs()
+    return context
+
+
+def fields_of(reply: Sequence[Any]) -> dict[str, Any]:
+    """Return a map that was sent as a list of names and values."""
+    return {text_of(name): value for name, value in zip(reply[::2], reply[1::2], strict=False)}
+
+
+def text_of(reply: Any) -> str:
+    """Return a string of a reply as text. Any other reply is empty."""
+    return reply.decode("utf-8", "backslashreplace") if isinstance(reply, bytes) else ""
 
 
 def packed(args: Sequence[str | bytes | int]) -> bytes:
@@ -137,50 +160,105 @@ class Connection:
     def __init__(self, server: Server, *, silence_s: float = SILENCE_S) -> None:
         """Connect and log in. The connection breaks if the server is silent for longer than `silence_s`."""
         self.server = server
-        self._silence_s = silence_s
+        """After the login, it has a password only if the server uses one."""
+        self._silence_s = min(silence_s, server.login_s)
         self._reader = hiredis.Reader(replyError=ServerError)
+        self._socket = _connect(server, min(CONNECT_S, silence_s))
         try:
-            address = (server.host, server.port)
-            self._socket = socket.create_connection(address, min(CONNECT_S, silence_s))
-            self._socket.settimeout(silence_s)
-            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if server.tls:
-                context = server.tls_context or ssl.create_default_context()
-                self._socket = context.wrap_socket(self._socket, server_hostname=server.host)
-        except ssl.SSLCertVerificationError as error:
-            raise ServerRefused(
-                f"cannot trust the certificate of {server.address}: {error.verify_message}. Name the file of "
-                "its certificate authority in the environment variable SSL_CERT_FILE"
-            ) from error
-        except OSError as error:
-            reason = "no answer" if isinstance(error, TimeoutError) else error.strerror or str(error)
-            kind = ServerStopped if isinstance(error, ConnectionRefusedError) else ServerFailed
-            raise kind(f"cannot connect to {server.address}: {reason}") from error
-        try:
+            self._socket.settimeout(self._silence_s)
+            if context := server.context():
+                self._shake_hands(context)
             self._log_in()
         except BaseException:
             self.close()
             raise
+        self.allow_silence(silence_s)
+
+    def _shake_hands(self, context: ssl.SSLContext) -> None:
+        server = self.server
+        try:
+            self._socket = context.wrap_socket(self._socket, server_hostname=server.tls_name or server.host)
+        except ssl.SSLCertVerificationError as error:
+            reason = error.verify_message.rstrip(".")
+            remedy = f"Name the file of its certificate authority with {server.hints['authority']}"
+            if "mismatch" in reason:
+                remedy = server.hints["name"]
+            elif "expired" in reason or "not yet valid" in reason:
+                remedy = "Renew the certificate, or correct the clock of this host"
+            raise WrongServer(
+                f"cannot trust the certificate of {server.address}: {reason}. {remedy}"
+            ) from error
+        except (OSError, ValueError) as error:
+            reason = _reason(error)
+            if "alert" in reason:
+                raise ServerFailed(f"{server.address} refuses TLS: {reason}. {self._hint()}") from error
+            kind = WrongServer if "wrong version" in reason or "record layer" in reason else ServerFailed
+            raise kind(
+                f"the TLS handshake with {server.address} has failed: {reason}. Check the port, and that it "
+                "uses TLS"
+            ) from error
 
     def _log_in(self) -> None:
         server = self.server
-        if server.password:
-            reply = self.ask(server.login)
-            if isinstance(reply, ServerError):
+        password = server.password
+        if password and isinstance(reply := self._greet(server.login), ServerError):
+            is_open = "without any password configured" in str(reply) or "no password is set" in str(reply)
+            if not (is_open and server.may_be_open):
                 raise self._refused("the password", reply)
-        reply = self.ask(["PING"])
-        if not isinstance(reply, ServerError) or str(reply).startswith("NOPERM"):
-            return
-        if str(reply).startswith(("NOAUTH", "DENIED")):
-            raise ServerRefused(f"{server.address} needs a password: {server.password_hint}")
-        raise self._refused("clients", reply)
+            password = ""
+        reply = self._greet([b"PING"])
+        if isinstance(reply, ServerError):
+            if str(reply).startswith(("NOAUTH", "DENIED")):
+                raise ServerRefused(f"{server.address} needs a password: {server.hints['password']}")
+            if not str(reply).startswith("NOPERM"):
+                raise self._refused("clients", reply)
+        elif reply != b"PONG":
+            raise self._no_redis()
+        self.server = msgspec.structs.replace(server, password=password, may_be_open=False, login_s=LOGIN_S)
+
+    def _greet(self, command: Sequence[bytes]) -> Any:
+        """Ask during the login. A connection that ends then has met the wrong port, or TLS."""
+        try:
+            return self.ask(command)
+        except WrongServer:
+            raise
+        except ServerFailed as error:
+            if isinstance(error.__cause__, TimeoutError):
+                raise
+            raise ServerFailed(f"{error}. {self._hint()}") from error
+
+    def _hint(self) -> str:
+        server = self.server
+        if server.tls and not server.path:
+            options = server.hints["certificate"]
+            return f"If it verifies clients, name a certificate that it trusts with {options}"
+        return f"Check that this is a client port. If it uses TLS, write rediss://{server.hints['tls']}"
+
+    def _no_redis(self) -> WrongServer:
+        return WrongServer(f"{self.server.address} is not a Redis server. {self._hint()}")
 
     def _refused(self, what: str, reply: ServerError) -> ServerRefused:
-        address = self.server.address
+        server, address = self.server, self.server.address
         if "needs TLS" in str(reply):
-            return ServerRefused(f"{address} needs TLS. Write rediss://{address} in place of the address")
+            remedy = f"Write rediss://{address} in place of the address{server.hints['tls']}"
+            return WrongServer(f"{address} needs TLS. {remedy}")
         text = str(reply).partition(", with args beginning")[0]  # A server without AUTH repeats the password.
+        if server.password and server.password in text:
+            text = text.partition(" ")[0].replace(server.password, "...")
         return ServerRefused(f"{address} refuses {what}: {text}")
+
+    def raft_status(self) -> dict[str, Any]:
+        """Return the fields of RAFT.STATUS. Raises ServerRefused if the server does not give them."""
+        reply, address = self.ask(["RAFT.STATUS"]), self.server.address
+        if isinstance(reply, ServerError) and "unknown command" not in str(reply):
+            raise ServerRefused(f"{address} refuses RAFT.STATUS: {reply}")
+        status = fields_of(reply) if isinstance(reply, list) else {}
+        if not {"node_id", "cluster_id", "members"} <= status.keys():
+            raise WrongServer(
+                f"{address} is not a node of respraft. Name the client address of a node. To copy the data "
+                "of a Redis server, make it the source of `respraft import`"
+            )
+        return status
 
     def allow_silence(self, silence_s: float) -> None:
         """Change how long the server may be silent."""
@@ -221,8 +299,8 @@ class Connection:
         while True:
             try:
                 reply = self._reader.gets()
-            except hiredis.ProtocolError as error:
-                raise ServerFailed(f"{self.server.address} is not a Redis server: {error}") from error
+            except (hiredis.ProtocolError, MemoryError) as error:
+                raise self._no_redis() from error
             if reply is not False:
                 return reply
             self._reader.feed(self.receive())
@@ -249,6 +327,31 @@ class Connection:
 
     def _broken(self, error: OSError) -> ServerFailed:
         reason = (
-            f"no answer within {self._silence_s:g} s" if isinstance(error, TimeoutError) else error.strerror
+            f"no answer within {self._silence_s:g} s" if isinstance(error, TimeoutError) else _reason(error)
         )
-        return ServerFailed(f"the connection to {self.server.address} has failed: {reason or error}")
+        return ServerFailed(f"the connection to {self.server.address} has failed: {reason}")
+
+
+def _connect(server: Server, timeout_s: float) -> socket.socket:
+    try:
+        if server.path:
+            with socket.socket(socket.AF_UNIX) as local:
+                local.settimeout(timeout_s)
+                local.connect(server.path)
+                return local.dup()
+        connected = socket.create_connection((server.host, server.port), timeout_s)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return connected
+    except UnicodeError as error:
+        raise WrongServer(f"cannot connect to {server.address}: this is no valid host name") from error
+    except OSError as error:
+        kind = ServerStopped if isinstance(error, ConnectionRefusedError) else ServerFailed
+        raise kind(f"cannot connect to {server.address}: {_reason(error)}") from error
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return "no answer"
+    if isinstance(error, ssl.SSLError) and (reason := getattr(error, "reason", None)):
+        return str(reason).replace("_", " ").lower()
+    return getattr(error, "strerror", None) or str(error)

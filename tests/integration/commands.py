@@ -1,9 +1,12 @@
 """The command line of respraft, as an operator uses it."""
 
+import io
 import os
 import subprocess
 import sys
+from contextlib import redirect_stderr, redirect_stdout
 
+from respraft.cli.main import main
 from tests.integration.cluster import REPOSITORY, Cluster
 
 
@@ -37,3 +40,13 @@ def refused(*words: object, **environment: str) -> str:
 def address(cluster: Cluster, node_id: int) -> str:
     """Return the client address of a node."""
     return f"127.0.0.1:{cluster.nodes[node_id].client_port}"
+
+
+def in_process(*words: object) -> subprocess.CompletedProcess[str]:
+    """Run a command in this process, which is faster. Not for `import`, which handles signals."""
+    with redirect_stdout(io.StringIO()) as stdout, redirect_stderr(io.StringIO()) as stderr:
+        try:
+            code = main([*map(str, words)])
+        except SystemExit as ended:
+            code = int(ended.code or 0)
+    return subprocess.CompletedProcess([*map(str, words)], code, stdout.getvalue(), stderr.getvalue())

@@ -29,6 +29,8 @@ def test_bash_completes_commands_options_and_files(tmp_path: Path) -> None:
     assert completed("st") == ["status"]
     assert completed("re") == ["recover", "repair", "restore"]
     assert completed("status", "--w") == ["--watch"]
+    assert completed("member", "re") == ["remove"]
+    assert completed("member", "list", "--cert", f"{tmp_path}/n") == [f"{tmp_path}/node.toml"]
     assert completed("completion", "") == ["bash", "fish", "zsh"]
     assert completed("server", "--config", f"{tmp_path}/n") == [f"{tmp_path}/node.toml"]
 

@@ -1,0 +1,207 @@
+"""Turns the connection options (`connection_options.py`) into servers, and finds one that answers."""
+
+import argparse
+import os
+import ssl
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from msgspec import structs
+
+from respraft.cli.connection_options import address_words
+from respraft.cli.output import warn
+from respraft.config.secrets import read_secret
+from respraft.config.values import ConfigError
+from respraft.net.client import (
+    CONNECT_S,
+    PASSWORD_VARIABLE,
+    Connection,
+    Server,
+    ServerFailed,
+    ServerRefused,
+    client_context,
+    server_at,
+)
+from respraft.net.url import PORT_MAX, Url, is_ip_address, parse_urls
+
+T = TypeVar("T")
+
+_SOURCE_HINTS: Final = {
+    "password": "name its file with --source-password-file, or put it into the address",
+    "tls": "",
+    "authority": "--source-ca",
+    "name": "Write a host that the certificate has",
+    "certificate": "--source-cert and --source-key",
+}
+
+
+def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> list[Server]:
+    """Return the servers that the arguments name, at least one. Raises ConfigError.
+
+    Args:
+        arguments: With the connection options.
+        has_files: The command also takes files, so a word without a port is more likely a file than a host.
+    """
+    if arguments.port is not None and not 1 <= arguments.port <= PORT_MAX:
+        raise ConfigError(f"-p must be a port between 1 and {PORT_MAX}")
+    if arguments.database is not None and arguments.database < 0:
+        raise ConfigError("-n must be the number of a database, 0 or higher")
+    if arguments.socket == "":
+        raise ConfigError("-s is empty. Name the path of a Unix socket")
+    urls = [_with_options(url, arguments) for url in _urls_of(arguments, has_files=has_files)]
+    password = "" if all(url.password for url in urls) else _password_of(arguments)
+    files = {
+        "--cacert": arguments.cacert,
+        "--cert": arguments.cert,
+        "--key": arguments.key,
+        "--cacertdir": arguments.cacertdir,
+    }
+    tls = bool(arguments.tls or arguments.sni or arguments.insecure or any(files.values()))
+    context = _context(files, insecure=arguments.insecure) if tls or any(url.tls for url in urls) else None
+    return [
+        structs.replace(
+            server_at(url, user=arguments.user, password=password),
+            tls=tls or url.tls,
+            tls_context=context,
+            tls_name=arguments.sni or "",
+        )
+        for url in urls
+    ]
+
+
+def sources_of(arguments: argparse.Namespace) -> list[Server]:
+    """Return the servers that SOURCE of `import` names. They never get the password of the cluster."""
+    urls = parse_urls(arguments.source)
+    password = ""
+    if arguments.source_password_file is not None:
+        password = read_secret("--source-password-file", arguments.source_password_file)
+        urls = [replace(url, password="") for url in urls]
+    files = {
+        "--source-ca": arguments.source_ca,
+        "--source-cert": arguments.source_cert,
+        "--source-key": arguments.source_key,
+    }
+    if any(files.values()) and not all(url.tls for url in urls):
+        raise ConfigError("certificates for the source need rediss://")
+    context = _context(files) if any(files.values()) else None
+    return [
+        structs.replace(server_at(url, password=password), tls_context=context, hints=_SOURCE_HINTS)
+        for url in urls
+    ]
+
+
+def first_answer(servers: Sequence[Server], ask: Callable[[Server], T]) -> T:
+    """Return the first result of `ask` that is no ServerFailed. If all fail, raise one with all reasons."""
+    errors: list[ServerFailed] = []
+    for server in servers:
+        is_last = server is servers[-1]
+        try:
+            return ask(server if is_last else structs.replace(server, login_s=CONNECT_S))
+        except ServerFailed as error:
+            errors.append(error)
+    if len(errors) == 1:
+        raise errors[0]
+    kind = ServerRefused if any(isinstance(error, ServerRefused) for error in errors) else ServerFailed
+    raise kind(f"no address can be used: {'; '.join(dict.fromkeys(map(str, errors)))}")
+
+
+def reach(servers: Sequence[Server]) -> Server:
+    """Return the first server that accepts the login. Raises ServerFailed."""
+
+    def log_in(server: Server) -> Server:
+        with Connection(server) as connection:
+            return connection.server
+
+    return first_answer(servers, log_in)
+
+
+def reach_for_all_databases(servers: Sequence[Server]) -> Server:
+    """Return what `reach` does, for a command that cannot be limited to the database of an address."""
+    server = reach(servers)
+    if server.database:
+        warn(
+            f"database {server.database} in the address of {server.address} has no effect. This command "
+            "copies all databases, and each keeps its number"
+        )
+    return server
+
+
+def raft_status(connection: Connection) -> dict[str, Any]:
+    """Return RAFT.STATUS of a node that belongs to a cluster. Raises ServerFailed."""
+    status = connection.raft_status()
+    if not status["members"]:
+        raise no_member(connection.server)
+    return status
+
+
+def no_member(server: Server) -> ServerFailed:
+    """Return the error for a node that has no list of members."""
+    return ServerFailed(
+        f"the node at {server.address} belongs to no cluster yet. RAFT.EVENTS says what it waits for"
+    )
+
+
+def _urls_of(arguments: argparse.Namespace, *, has_files: bool) -> list[Url]:
+    words = address_words(arguments)
+    options = [url for text in arguments.urls for url in parse_urls(text)]
+    if arguments.socket is not None:
+        options.append(Url(path=arguments.socket))
+    else:
+        options += [url for text in arguments.hosts for url in parse_urls(text)]
+    # A stray word may be a misplaced file, or the rest of a password. It must not be looked up, or shown.
+    may_be_stray = has_files or options or len(words) > 1 or arguments.password is not None
+    for word in words:
+        is_host = ":" in word or word.startswith(("/", ".")) or word == "localhost" or is_ip_address(word)
+        if may_be_stray and not is_host:
+            raise ConfigError("an argument is not an address. Write host:port, or name a host with -h")
+    return [*(url for word in words for url in parse_urls(word)), *options] or [Url()]
+
+
+def _with_options(url: Url, arguments: argparse.Namespace) -> Url:
+    """Add the port and the database of the options to an address."""
+    for option, given, own in (("-p", arguments.port, url.port), ("-n", arguments.database, url.database)):
+        if None not in (given, own) and given != own:
+            raise ConfigError(f"{option} differs from what the address says. Leave one of them out")
+    database = url.database if arguments.database is None else arguments.database
+    return replace(url, port=url.port or arguments.port, database=database)
+
+
+def _password_of(arguments: argparse.Namespace) -> str:
+    if arguments.password is not None:
+        return str(arguments.password)
+    if arguments.password_file is not None:
+        return read_secret("--password-file", arguments.password_file)
+    return os.environ.get(PASSWORD_VARIABLE, "")
+
+
+def _context(files: dict[str, Path | None], *, insecure: bool = False) -> ssl.SSLContext:
+    """Return a TLS context. `files` has, by option: authorities, certificate, key, perhaps a directory."""
+    (ca_option, authorities), (cert_option, certificate), (key_option, key), *rest = files.items()
+    directory = rest[0][1] if rest else None
+    for option, path in files.items():
+        try:
+            if path is not None:
+                os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+        except OSError as error:
+            raise ConfigError(f"{option}: {path} cannot be read: {error.strerror}") from error
+    if key and not certificate:
+        raise ConfigError(f"{key_option} needs {cert_option}, the certificate that the key belongs to")
+    try:
+        context = client_context(authorities, directory)
+    except OSError as error:
+        raise ConfigError(f"{ca_option}: {authorities} has no certificate in PEM format") from error
+    if insecure:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        if certificate:
+            context.load_cert_chain(certificate, key, password=lambda: "")  # Do not ask on the terminal.
+    except OSError as error:
+        if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
+            raise ConfigError(f"{key_option}: the key does not belong to {certificate}") from error
+        raise ConfigError(
+            f"{cert_option}: {certificate} cannot be used. It must be a certificate in PEM format, and "
+            f"{key_option} must name its key, without a password"
+        ) from error
+    return context

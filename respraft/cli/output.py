@@ -1,0 +1,109 @@
+"""What the tools print, and how they end.
+
+A line may contain text of a client, a server or a file. So it is printed without control characters. With
+`--json`, standard output has one document, also after a failure.
+"""
+
+import argparse
+import contextlib
+import errno
+import io
+import json
+import os
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+from respraft.config.values import ConfigError
+from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.logs import printable
+
+_WRONG_PATH: Final = (
+    errno.EACCES,
+    errno.EEXIST,
+    errno.EISDIR,
+    errno.ELOOP,
+    errno.ENAMETOOLONG,
+    errno.ENOENT,
+    errno.ENOTDIR,
+    errno.EPERM,
+    errno.EROFS,
+)
+"""Errors that are the fault of an argument, and not of the disk."""
+
+
+class Failed(Exception):
+    """A tool ends with a message and an exit code."""
+
+    def __init__(self, text: str, code: int = EXIT_FAILED) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+def add_json(parser: argparse.ArgumentParser) -> None:
+    """Add the option `--json`."""
+    parser.add_argument("--json", action="store_true", help="print one JSON document, also after a failure")
+
+
+def say(line: str) -> None:
+    """Print a line of the result."""
+    print(printable(line), flush=True)
+
+
+def warn(line: str) -> None:
+    """Print a warning or an error on stderr."""
+    print(f"respraft: {printable(line)}", file=sys.stderr)
+
+
+def print_json(document: Mapping[str, object]) -> None:
+    """Print a document as one line of ASCII."""
+    print(json.dumps(document), flush=True)
+
+
+def print_failure(text: str, code: int) -> None:
+    """Print the JSON document of a failure."""
+    print_json({"error": text, "exit_code": code})
+
+
+def run_tool(tool: Callable[[argparse.Namespace], int], arguments: argparse.Namespace) -> int:
+    """Run a tool, and turn its errors into one line. Return the exit code."""
+    from respraft.net.client import ServerFailed, ServerRefused
+
+    if sys.stderr is None:  # `print` would use stdout in its place.
+        sys.stderr = Path(os.devnull).open("w")  # noqa: SIM115
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(errors="backslashreplace")
+    try:
+        code = tool(arguments)
+        print(end="", flush=True)
+        return code
+    except Failed as error:
+        text, code = str(error), error.code
+    except (ConfigError, ServerRefused) as error:
+        text, code = str(error), EXIT_WRONG
+    except ServerFailed as error:
+        text, code = str(error), EXIT_FAILED
+    except BrokenPipeError:
+        text, code = "standard output was closed before all was written", EXIT_FAILED
+    except OSError as error:
+        text = f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error)
+        code = EXIT_WRONG if error.errno in _WRONG_PATH else EXIT_STORAGE_FAILED
+    except KeyboardInterrupt:
+        text, code = "stopped", EXIT_FAILED
+    with contextlib.suppress(OSError):
+        warn(text)
+    with contextlib.suppress(OSError):
+        if getattr(arguments, "json", False):
+            print_failure(text, code)
+    drop_unwritable_output()
+    return code
+
+
+def drop_unwritable_output() -> None:
+    """Drop what stdout and stderr cannot take. Otherwise Python reports it at its exit, with the code 120."""
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
