@@ -147,6 +147,9 @@ class Compat(_NewerRedis):
         """The log's time is steady, and an offset follows the wall clocks (`replica/wall_offset.py`)."""
         self.reports_health: Final = level >= 3
         """A node that supports this level sends and takes a `HealthReport`, whatever the cluster's level."""
+        self.announces_addresses: Final = level >= 3
+        """A node that supports this level takes a peer's new addresses from the bus, whatever the cluster's
+        level (`server/cluster/announce.py`)."""
         self.passes_empty_nodes: Final = level >= 3
         """XTRIM and XDEL do not fail if the first node of a stream is left with deleted entries only."""
         self.converts_old_rows: Final = level >= 3

@@ -18,7 +18,7 @@ from typing import Final
 
 import msgspec
 
-from respraft.config import Config, ConfigError, MemberConfig, parse_address
+from respraft.config import Config, ConfigError, MemberConfig, is_wildcard
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import SnapshotPoint
@@ -57,18 +57,14 @@ class Founder(msgspec.Struct, frozen=True):
 
 def founder(config: Config) -> Founder:
     """Return the node of a configuration. Raises ConfigError if other nodes could not reach its addresses."""
-    for member in config.cluster.members:
-        if member.id == config.node.id:
-            return Founder(member.id, member.peer, member.client)
-    addresses = []
-    for section, part in (("peer", config.peer), ("client", config.client)):
-        address = part.advertise or part.listen
-        if parse_address(address)[0] in ("0.0.0.0", "::"):
+    for section, address in zip(("peer", "client"), config.announced, strict=True):
+        if address and is_wildcard(address):
             raise ConfigError(
-                f"{section}.listen is {address}, which other nodes cannot connect to. Set {section}.advertise"
+                f"{section}.listen is {address}, which other nodes cannot connect to. Set {section}.announce"
             )
-        addresses.append(address)
-    return Founder(config.node.id or 1, *addresses)
+    if config.cluster.members and not config.node.id:
+        raise ConfigError("this node is not in cluster.members. Restore the backup on a node that is")
+    return Founder(config.node.id or 1, *config.announced)
 
 
 def refound(log: LogStore, store: StateStore, number: int, node: Founder) -> None:

@@ -80,11 +80,11 @@ def recover(config: Config) -> str:
         survivor = _look(config, log)
         identity, before = log.identity(), _newest(config, log)
         own = before.member(survivor.node_id)
-        peer, client = config.peer, config.client
+        peer, client = config.announced
         alone = Member(
             id=survivor.node_id,
-            peer=own.peer if own else peer.advertise or peer.listen,
-            client=own.client if own else client.advertise or client.listen,
+            peer=own.peer if own else peer,
+            client=own.client if own else client,
             incarnation=identity.incarnation,
             voter=True,
         )

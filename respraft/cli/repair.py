@@ -135,13 +135,13 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rej
     old_members = _old_members(config.node.data_dir)
     known = [(member.id, member.peer, member.client) for member in config.cluster.members]
     known += [(member.id, member.peer, member.client) for member in old_members]
-    peer = config.peer.advertise or config.peer.listen
-    client = config.client.advertise or config.client.listen
+    peer, client = config.announced
     for node_id, its_peer, its_client in known:
         if node_id == config.node.id:
-            peer, client = its_peer, its_client
+            peer, client = config.peer.announce or its_peer, config.client.announce or its_client
             break
-    found = list(contacts) + [its_client for _, its_peer, its_client in known if its_peer != peer]
+    found = [*contacts, *config.cluster.join]
+    found += [its_client for _, its_peer, its_client in known if its_peer != peer]
     if before is not None:
         found += before.contacts
     found = [address for address in dict.fromkeys(found) if address and address != client]

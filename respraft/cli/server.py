@@ -3,18 +3,20 @@
 Start: open and check the data directory, then listen for peers, clients and HTTP.
 Stop: transfer leadership, accept no new clients, answer the commands in flight, flush the state, close the
 log.
+A removed node with `cluster.rejoin_after_removal` stops likewise, and the process executes itself again.
 """
 
 import asyncio
 import contextlib
 import locale
 import logging
+import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import uvloop
 
@@ -36,11 +38,16 @@ from respraft.monitoring.status_page import page_of
 from respraft.node.fatal import on_loop_error, start_status, storage_advice
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import not_usable
+from respraft.replica.replica import Replica
+from respraft.resp.errors import ReplyError
 from respraft.server.cluster import join
 from respraft.server.cluster.after_restore import regroup
+from respraft.server.cluster.announce import Announcer
+from respraft.server.cluster.auto_join import AutoJoin
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime import supervision
+from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
@@ -48,6 +55,7 @@ from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
 from respraft.server.stats.status import readiness
 from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.rejoin import Rejoin, set_aside_removed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import Workers
@@ -61,11 +69,21 @@ loop would delay the thread that writes the log by up to 5 ms.
 DRAIN_S: Final = 5.0
 """How long a stopping node waits for the commands in flight."""
 
+_AGAIN: Final = -1
+"""In place of an exit status: the process starts again."""
+
 _log: Final = logging.getLogger("respraft.server")
 
 
 def serve(config: Config) -> int:
     """Run a node until SIGTERM or SIGINT; return the process's exit status. Raises ConfigError."""
+    status = _serve(config)
+    if status == _AGAIN:
+        os.execv(sys.executable, sys.orig_argv)
+    return status
+
+
+def _serve(config: Config) -> int:
     limit_allocator()
     raise_limit()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
@@ -73,6 +91,10 @@ def serve(config: Config) -> int:
     events = EventLog()
     events.begin()
     try:
+        if moved := set_aside_removed(config.node.data_dir):
+            _log.warning(
+                "this node was removed, and its data is in %s. Delete that when it has joined", moved
+            )
         own = _fit_to_host(join.configured(config))
         workers = ProcessWorkers(own.node.data_dir, own.node.memory_bytes, _prepare_workers)  # It forks.
         with (
@@ -82,9 +104,8 @@ def serve(config: Config) -> int:
             asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
         ):
             node.arithmetic = fingerprint()
-            note = join.note_of(node)
-            come_back = partial(join.rejoin, node, note, config) if note is not None else None
-            return runner.run(_run(own, node, come_back, events))
+            _check_can_join(node)
+            return runner.run(_run(config, node, join.note_of(node), events))
     except StartRefused as error:
         _log.critical("%s", error)
         return EXIT_WRONG
@@ -94,6 +115,15 @@ def serve(config: Config) -> int:
     except OSError as error:
         _log.critical("%s", error)
         return EXIT_FAILED
+
+
+def _check_can_join(node: ConsensusNode[KeyspaceMachine]) -> None:
+    """Raise StartRefused if this node has to join, and has no address that it could tell the cluster."""
+    if node.config.cluster.join and not node.log_store.last_index():
+        try:
+            join.own_addresses(node)
+        except ReplyError as error:
+            raise StartRefused(f"cannot join a cluster: {error.text}") from error
 
 
 def _fit_to_host(config: Config) -> Config:
@@ -135,19 +165,27 @@ def _keyspace(config: Config, workers: Workers, store: StateStore) -> KeyspaceMa
 
 
 async def _run(
-    config: Config,
-    node: ConsensusNode[KeyspaceMachine],
-    come_back: Callable[[], Coroutine[Any, Any, None]] | None,
-    events: EventLog,
+    settings: Config, node: ConsensusNode[KeyspaceMachine], note: Rejoin | None, events: EventLog
 ) -> int:
-    loop = asyncio.get_running_loop()
+    """Run the node. `settings` are as the operator has given them, and `note` is that of a repair."""
+    config, loop = node.config, asyncio.get_running_loop()
     loop.set_exception_handler(on_loop_error)
-    stop = asyncio.Event()
+    stop, statuses = asyncio.Event(), set[int]()
+
+    def end(status: int = EXIT_OK) -> None:
+        statuses.add(status)
+        stop.set()
+
     for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+        loop.add_signal_handler(number, end)
+    waits: list[AutoJoin | Announcer] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
-        server = await _start(config, node, undo, stop.set, events)
+        auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
+        server = await _start(node, undo, end, partial(_readiness, node.replica, waits), events)
+        announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
+        server.bus.receive(Topic.ADDRESSES, announcer)
+        waits += [announcer] if auto_join is None else [auto_join, announcer]
         _log.info(
             "respraft %s: node %d of cluster %s serves clients on %s",
             version.VERSION,
@@ -155,8 +193,10 @@ async def _run(
             node.cluster_id or "(none yet)",
             config.client.listen,
         )
-        if come_back is not None:
-            coming_back = asyncio.create_task(come_back())
+        for each in waits:
+            undo.callback(asyncio.create_task(each.run()).cancel)
+        if note is not None:
+            coming_back = asyncio.create_task(join.rejoin(node, note, settings))
             undo.callback(coming_back.cancel)
         if others := noted(config.node.data_dir):
             regrouping = asyncio.create_task(regroup(node, server.cluster, others))
@@ -166,20 +206,30 @@ async def _run(
         await node.hand_over()
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
-    return EXIT_OK
+    return EXIT_OK if EXIT_OK in statuses else _AGAIN
+
+
+def _readiness(replica: Replica, waits: list[AutoJoin | Announcer]) -> tuple[bool, str]:
+    """Return whether clients should use this node, and the reason in one line."""
+    ready, reason = readiness(replica)
+    for each in waits:
+        if each.unready and (ready or isinstance(each, AutoJoin)):
+            return False, each.unready
+    return ready, reason
 
 
 async def _start(
-    config: Config,
     node: ConsensusNode[KeyspaceMachine],
     undo: contextlib.AsyncExitStack,
     stop: Callable[[], None],
+    ready: Callable[[], tuple[bool, str]],
     events: EventLog,
 ) -> Server:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
-    `stop` begins to stop the process.
+    `stop` begins to stop the process, and `ready` answers /readyz.
     """
+    config = node.config
     with _naming("peer.listen", config.peer.listen):
         await node.listen()
     server = Server(node, table=COMMANDS, keyspace=node.machine, stop=stop, events=events)
@@ -191,7 +241,7 @@ async def _start(
             await server.listen(config.client.sentinel_listen, as_sentinel=True)
     http = HttpServer(
         live=lambda: (True, "alive"),
-        ready=lambda: readiness(node.replica),
+        ready=ready,
         metrics=metrics.render,
         page=page if config.http.status_page else None,
     )

@@ -24,7 +24,16 @@ from respraft.config.schema import (
     StorageConfig,
     TlsConfig,
 )
-from respraft.config.values import KIB, MIB, NO_ADDRESS, ConfigError, is_exposed, is_loopback, parse_address
+from respraft.config.values import (
+    KIB,
+    MIB,
+    NO_ADDRESS,
+    ConfigError,
+    is_exposed,
+    is_loopback,
+    is_wildcard,
+    parse_address,
+)
 
 __all__ = (
     "ELECTION_TIMEOUT_MS_MAX",
@@ -55,5 +64,6 @@ __all__ = (
     "TlsConfig",
     "is_exposed",
     "is_loopback",
+    "is_wildcard",
     "parse_address",
 )

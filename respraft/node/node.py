@@ -268,9 +268,9 @@ class ConsensusNode(Generic[M]):
         """The name of this node's cluster, or "" if it has none yet."""
         return self.log_store.identity().cluster_id
 
-    def adopt(self, node_id: NodeId, cluster_id: str) -> None:
+    def adopt(self, node_id: NodeId, cluster_id: str, *, replaces: NodeId = NOBODY) -> None:
         """Set id and cluster of this node, durably. Only for a node that was never in a cluster."""
-        adopt_log(self.log_store, node_id, cluster_id)
+        adopt_log(self.log_store, node_id, cluster_id, replaces)
         self.replica.adopt(node_id)
         self.states.adopt(node_id)
         self.network.adopt(self._peer_self())
@@ -279,6 +279,11 @@ class ConsensusNode(Generic[M]):
         """Found a cluster with this node as its only member. See `Membership.found`."""
         self.driver.wake()
         self.replica.membership.found(peer, client)
+
+    def form(self) -> None:
+        """Form the cluster of the listed members, because no other one answers. See `Membership.form`."""
+        self.driver.wake()
+        self.replica.membership.form(none_answers=True)
 
     def contact(self, members: Mapping[NodeId, str]) -> None:
         """Connect to the members of the cluster that this node joins. See `Membership.contact`."""

@@ -119,6 +119,8 @@ class StatusLog:
         if configuration is None:
             listed = [member.id for member in self._config.cluster.members]
             missing = [str(each) for each in listed if each != node_id and each not in connected]
+            if self._config.cluster.join and node_id not in listed:
+                return "this node serves no clients until it has joined the cluster at cluster.join"
             if not listed:
                 return (
                     "this node belongs to no cluster and serves no clients. Send it RAFT.CLUSTER INIT to "

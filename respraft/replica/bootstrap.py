@@ -7,7 +7,8 @@ when a majority has it, like any other entry.
 
 All members must be empty, because a node that lost its disk looks like a new one. If a majority of empty
 nodes could form a cluster, two nodes without their disks could start a second log while the third node still
-has the first.
+has the first. Members that were added later may have it as well. So with `cluster.join`, the node also waits
+until none of them answers there (`server/cluster/auto_join.py`).
 
 All members must list the same ids. Otherwise two nodes could each have the lowest id of their own lists, and
 each write its own entry 1. Handshakes compare the lists until the cluster has formed. If only the addresses
@@ -173,7 +174,7 @@ _NOT_LISTED: Final = (
 )
 _UNKNOWN_PEER: Final = (
     "node id {} is not a member of this cluster: it was never added. Start it with an empty data directory "
-    "and without cluster.members, and let it join with RAFT.CLUSTER JOIN"
+    "and without cluster.members, and let it join with --join or RAFT.CLUSTER JOIN"
 )
 _REMOVED: Final = (
     "node id {} was removed from this cluster, and its id cannot be used again. Stop this node. To use its "
@@ -191,7 +192,7 @@ _OTHER_DIRECTORY: Final = (
     "the data directory of node id {} is not the one that the cluster knows (incarnation {:016x}, expected "
     "{:016x}): the directory was deleted or replaced. If the original directory still exists, put it "
     "back. Otherwise `respraft repair --rejoin --config FILE` brings the node back at the same addresses, "
-    "under an id that has not been used"
+    "under an id that has not been used. An empty node with cluster.join does that by itself"
 )
 _OLDER_COPY: Final = (
     "the data directory of node id {} is an older copy: it comes from a backup, or the virtual machine was "

@@ -28,6 +28,10 @@ class Unreachable(ChangeRefused):
     """The leader cannot reach the node that is to be added, or found another node at its address."""
 
 
+class StillAlive(ChangeRefused):
+    """The member that a new node is to replace answers the leader."""
+
+
 class AddMember(msgspec.Struct, tag=1, array_like=True, frozen=True):
     """Add a node. It becomes a voter when it has caught up, or stays a learner (`member.voter`).
 

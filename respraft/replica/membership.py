@@ -87,6 +87,7 @@ class Membership:
         # False for a node that replaces a listed one: it has a new id, and joins.
         self._listed = identity.node_id in listed
         self._contacts = listed if self._listed else {}
+        self._looks_first = bool(config.cluster.join)  # For a cluster that exists, before it forms one.
         self._asker = Asker(
             identity.start_counter, park_ms=config.client.park_ms, resend_ms=config.raft.election_timeout_ms
         )
@@ -158,16 +159,27 @@ class Membership:
     def adopt(self, node_id: NodeId) -> None:
         """Take an id, which may replace an earlier one while this node is not a member."""
         assert self._core.configuration is None, "a member keeps its id"
+        if self._listed and node_id != self._node_id:  # The cluster exists, and has refused the listed id.
+            self._listed, self._bootstrap, self.refused = False, None, None
         self._node_id = node_id
         self._dialled = ()
 
     def contact(self, members: Mapping[NodeId, str]) -> None:
         """Connect to these members of the cluster that this node joins, until the log has a configuration."""
-        self._contacts = dict(members)
-        self._dialled = ()
+        if not self._listed:  # Otherwise they name the founders, and the leader tells its own address.
+            self._contacts = dict(members)
+            self._dialled = ()
 
-    def form(self) -> None:
-        """Form the cluster if this node has to do it and all listed members are connected."""
+    @property
+    def can_form(self) -> bool:
+        """Return whether this node forms the cluster, and all listed members are connected and empty."""
+        return self._bootstrap is not None and self._bootstrap.configuration() is not None
+
+    def form(self, *, none_answers: bool = False) -> None:
+        """Form the cluster if this node has to do it and all listed members are connected.
+
+        With `cluster.join`, the caller must also have found that no cluster answers there.
+        """
         if self._bootstrap is None:
             return
         core = self._core
@@ -176,7 +188,7 @@ class Membership:
             self.refused = None
             return
         configuration = self._bootstrap.configuration()
-        if configuration is not None:
+        if configuration is not None and (none_answers or not self._looks_first):
             _log.info("all %d members are connected: forming the cluster", len(configuration.members))
             core.bootstrap(configuration)
             core.campaign()

@@ -26,7 +26,7 @@ the request.
 The leader connects to a new member before it changes the configuration. So a wrong address is an error, and
 not a member that nobody can reach. The handshake also provides the incarnation if the action does not have
 it. Until the node is a member, it is *invited*: the leader accepts it although no configuration has it
-(`bootstrap.check_peer`).
+(`bootstrap.check_peer`). A new node never replaces a member that still answers the leader.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -48,6 +48,7 @@ from respraft.replica.conf_change import (
     AddMember,
     NotCaughtUp,
     PromoteMember,
+    StillAlive,
     Unreachable,
     added_member,
     is_fulfilled,
@@ -346,8 +347,22 @@ class Reconfigurator:
         if core.role is not Role.LEADER or configuration is None:
             return  # The asking node sends the request to the next leader.
         wanted = [_with_incarnation(each, linked) for each in wanted_members(configuration, action)]
+        if isinstance(action, AddMember):
+            self._check_gone(configuration.ids() - {member.id for member in wanted}, linked)
         core.change_membership(wanted, change_id)
         self._accept(change_id, action)
+
+    def _check_gone(self, replaced: Iterable[NodeId], linked: Mapping[NodeId, PeerIdentity]) -> None:
+        """Raise StillAlive if one of these members is this leader, or answers it."""
+        core = self._core
+        for node_id in sorted(replaced):
+            peer = core.peers.get(node_id)
+            answers = peer is not None and peer.is_alive(core.ticks - core.election_ticks)
+            if node_id == core.node_id or (answers and node_id in linked):
+                raise StillAlive(
+                    f"node {node_id} still runs, so no other node can take its place. Nothing was changed. "
+                    "Stop it, or give the new node addresses of its own"
+                )
 
     def _accept(self, change_id: ChangeId, action: Action) -> None:
         core = self._core

@@ -210,7 +210,9 @@ class Server:
             report_commit=self._report_commit,
         )
         self.sentinel_ports = SentinelPorts(
-            self.config.client.sentinel_listen, bus.sender(Topic.SENTINEL_PORTS)
+            self.config.client.sentinel_listen,
+            bus.sender(Topic.SENTINEL_PORTS),
+            self.config.client.sentinel_announce_port,
         )
         bus.receive(Topic.SENTINEL_PORTS, self.sentinel_ports)
         bus.receive(Topic.APPLIED_INDEX, self.replica_waits)

@@ -56,8 +56,8 @@ class NodeIdentity(msgspec.Struct, array_like=True, frozen=True):
     start_counter: int = 0
     """How many times a node has started with this log."""
     replaces: int = 0
-    """The id that this node had before `respraft repair` gave it a new log. The configuration file may still
-    name that id. 0: none."""
+    """The id that this node had before it joined with a new log. The configuration may still name that id.
+    0: none."""
 
 
 @dataclass(frozen=True, slots=True)

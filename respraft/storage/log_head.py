@@ -155,8 +155,15 @@ def start_log(log: LogStore, node_id: int, cluster_id: str) -> None:
     log.set_identity(identity_at_start(log.identity(), node_id, cluster_id))
 
 
-def adopt_log(log: LogStore, node_id: int, cluster_id: str) -> None:
-    """Store the id and the cluster that a joining node was given. The log must be empty."""
+def adopt_log(log: LogStore, node_id: int, cluster_id: str, replaces: int = 0) -> None:
+    """Store the id and the cluster that a joining node was given. The log must be empty.
+
+    `replaces` is the id in its configuration, if the node has to give that up.
+    """
     assert node_id > 0 and cluster_id, f"node {node_id} of cluster {cluster_id!r} is not a valid member"
     assert log.last_index() == 0, "a node with entries in its log keeps its id"
-    log.set_identity(msgspec.structs.replace(log.identity(), node_id=node_id, cluster_id=cluster_id))
+    known = log.identity()
+    replaces = known.replaces or replaces
+    log.set_identity(
+        msgspec.structs.replace(known, node_id=node_id, cluster_id=cluster_id, replaces=replaces)
+    )

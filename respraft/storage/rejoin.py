@@ -7,25 +7,29 @@ the next start:
     DIR/set-aside-TIME/        the moved log, mark and states; respraft never reads them again
 
     DIR/older-copy             exists if peers have refused this directory as an older copy of the node's data
+    DIR/removed                exists if the next start has to set the data of a removed node aside
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
 refused (`check_rejoin`).
 """
 
 import os
+from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import ACTIVITY, sync_directory
+from respraft.storage.directory import ACTIVITY, DataDirectory, sync_directory
 from respraft.storage.interface import NodeIdentity, StartRefused
 from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
 
 NOTE: Final = "rejoin.json"
 
 _OLDER_COPY: Final = "older-copy"
+
+_REMOVED: Final = "removed"
 
 _DATA: Final = (
     ACTIVITY,
@@ -98,6 +102,29 @@ def set_aside(data_dir: Path) -> Path | None:
         path.rename(target / path.name)
     sync_directory(target)
     sync_directory(data_dir)
+    return target
+
+
+def mark_removed(data_dir: Path) -> None:
+    """Note that the next start has to call `set_aside_removed`. Raises OSError."""
+    (data_dir / _REMOVED).touch()
+    sync_directory(data_dir)
+
+
+def set_aside_removed(data_dir: Path) -> Path | None:
+    """Set the data aside if `mark_removed` has asked for it, and return where it is. Continues after a crash.
+
+    Raises:
+        StartRefused: Another process uses the directory.
+        StorageFailed, OSError: The disk failed.
+    """
+    if not (data_dir / _REMOVED).exists():
+        return None
+    with closing(DataDirectory(data_dir)):
+        target = set_aside(data_dir)
+        remove_rejoin(data_dir)
+        (data_dir / _REMOVED).unlink(missing_ok=True)
+        sync_directory(data_dir)
     return target
 
 

@@ -190,7 +190,7 @@ def test_a_node_moves_to_other_addresses(cluster: Cluster) -> None:
             new[1],
         ): f"node {others[1]} answers at the address of node {moved}",
         (new[0], address(cluster, others[1])): f"belongs to node {others[1]} of cluster 'test'",
-        (new[0], new[0]): "closed the connection",
+        (new[0], new[0]): f"is the peer address of node {moved}",
         (new[1], new[1]): "",  # A Redis port says nothing, or something else, to our Hello.
     }
     for wrong, words in mistakes.items():

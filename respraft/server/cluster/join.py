@@ -18,6 +18,8 @@ attempt.
 `respraft repair --rejoin` leaves a data directory without a node id, and a note with the addresses of members
 (`storage/rejoin.py`). The node then joins by itself, and repeats that until it succeeds (`rejoin`). The
 members add it with a new id and remove its old id in one change. When that is committed, the note is deleted.
+
+`auto_join.py` has the rules for a node with `cluster.join`.
 """
 
 import asyncio
@@ -27,10 +29,11 @@ import secrets
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
-from respraft.config import Config, ConfigError, parse_address
+from respraft.config import Config, ConfigError, is_wildcard, parse_address
 from respraft.node.node import ConsensusNode
+from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster.node_client import NoAnswer, ask, fields_of, login_of
@@ -50,7 +53,10 @@ UNREACHABLE_ROUNDS_MAX: Final = 3
 
 # Errors that disappear by themselves, for example because another change is in progress or there is no
 # leader.
-_PASSING: Final = frozenset({"INPROG", "CLUSTERDOWN", "TIMEOUT", "BUSY", "LOADING"})
+PASSING: Final = frozenset({"INPROG", "CLUSTERDOWN", "TIMEOUT", "BUSY", "LOADING"})
+
+Status: TypeAlias = dict[bytes, Any]
+"""The reply to RAFT.STATUS, or a member in it."""
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -80,9 +86,14 @@ def check_alone(node: ConsensusNode[Any]) -> None:
     state = node.replica.status()
     if state.removed:
         raise ReplyError("NOCLUSTER", state.refused or "")
-    replaces = node.log_store.identity().replaces
-    if state.raft.configuration is not None or (node.config.cluster.members and not replaces):
+    if state.raft.configuration is not None or _is_founder(node):
         raise ReplyError("ERR", "Already cluster member")
+
+
+def _is_founder(node: ConsensusNode[Any]) -> bool:
+    return (
+        bool(node.config.cluster.members and node.config.node.id) and not node.log_store.identity().replaces
+    )
 
 
 def is_listed(node: ConsensusNode[Any]) -> bool:
@@ -91,29 +102,31 @@ def is_listed(node: ConsensusNode[Any]) -> bool:
     return configuration is not None and configuration.member(node.node_id) is not None
 
 
-def _check_may_join(node: ConsensusNode[Any]) -> None:
-    """Raise ReplyError if this node is or was a member. A change that was not committed does not count."""
-    founds = bool(node.config.cluster.members) and not node.log_store.identity().replaces
-    if founds or is_listed(node) or node.replica.status().raft.configuration is None:
-        check_alone(node)
-    elif node.replica.status().removed:
-        raise ReplyError("NOCLUSTER", node.replica.status().refused or "")
-
-
 def own_addresses(node: ConsensusNode[Any]) -> tuple[str, str]:
     """Return the addresses for other nodes and for clients. Raises ReplyError if nobody can use them."""
-    addresses = []
-    for key, config in (("peer", node.config.peer), ("client", node.config.client)):
-        address = config.advertise or config.listen
-        host = parse_address(address)[0]
-        if host in ("0.0.0.0", "::"):
+    addresses = node.config.announced
+    for key, address in zip(("peer", "client"), addresses, strict=True):
+        if is_wildcard(address):
             raise ReplyError(
                 "ERR",
                 f"invalid node address: {key}.listen is {address}, which others cannot connect to. Set "
-                f"{key}.advertise in the configuration of this node",
+                f"{key}.announce in the configuration of this node",
             )
-        addresses.append(address)
-    return addresses[0], addresses[1]
+    return addresses
+
+
+def client_addresses(config: Config, own: Member) -> list[str]:
+    """Return where another node may reach the client port of this one, the surest address first.
+
+    The announced address may be one that only clients reach. Nodes do reach the host of the peer address.
+    """
+    listen = config.client.listen
+    if not listen or listen == own.client:
+        return [own.client]
+    port = parse_address(listen)[1]
+    direct = f"{own.peer.rpartition(':')[0]}:{port}" if is_wildcard(listen) else listen
+    is_mapped = parse_address(own.peer)[1] != parse_address(config.peer.listen)[1]  # Then all ports are.
+    return list(dict.fromkeys([own.client, direct] if is_mapped else [direct, own.client]))
 
 
 def _take_place(node: ConsensusNode[Any], node_id: NodeId, cluster_id: str) -> None:
@@ -128,7 +141,9 @@ def _take_place(node: ConsensusNode[Any], node_id: NodeId, cluster_id: str) -> N
             f"this node has taken part in cluster {node.cluster_id!r} as node {node.node_id}. To use it as "
             f"another node, stop it, delete its data directory and start it again",
         )
-    node.adopt(node_id, cluster_id)
+    config = node.config
+    gives_way = bool(config.cluster.join) and node_id != config.node.id
+    node.adopt(node_id, cluster_id, replaces=config.node.id if gives_way else NOBODY)
 
 
 class Joining:
@@ -156,13 +171,13 @@ class Joining:
         Raises:
             ReplyError: This node cannot join a cluster.
         """
-        _check_may_join(node)
+        self._node = node
+        self._check_may_join()
         for address in addresses:
             try:
                 parse_address(address)
             except ConfigError as error:
                 raise ReplyError("ERR", f"invalid node address: {error}") from error
-        self._node = node
         self._login = login_of(node)
         self._addresses = list(addresses)
         identity = node.log_store.identity()
@@ -174,6 +189,15 @@ class Joining:
         self._in_place_at = [address.encode() for address in in_place_at]
         self._peer, self._client = own_addresses(node)
         self._tried_elsewhere = False
+        self._logged = ""
+
+    def _check_may_join(self) -> None:
+        """Raise ReplyError if this node is or was a member. An uncommitted change does not count."""
+        node = self._node
+        if _is_founder(node) or is_listed(node) or node.replica.status().raft.configuration is None:
+            check_alone(node)
+        elif node.replica.status().removed:
+            raise ReplyError("NOCLUSTER", node.replica.status().refused or "")
 
     async def join(self) -> None:
         """Join, and return when this node is a member and has caught up.
@@ -195,8 +219,8 @@ class Joining:
 
     async def _added(self) -> bool:
         """Ask a member once to add this node. Return False if that failed and another attempt may succeed."""
-        address, status = await self._ask_a_member()
-        self._adopt(status)
+        address, status = await self.ask_a_member()
+        self._adopt(address, status)
         args = ["RAFT.NODE", "ADD", str(self._node.node_id), self._peer, self._client]
         args += ["INCARNATION", f"{self._node.log_store.identity().incarnation:x}"]
         args += [] if self._voter else ["LEARNER"]
@@ -212,22 +236,34 @@ class Joining:
             self._id_taken = error.code == ID_USED and not self._fixed_id
             if error.code == UNREACHABLE and self._go_elsewhere(status):
                 return False
-            if error.code not in _PASSING and not self._id_taken:
+            if error.code not in PASSING and not self._id_taken:
                 raise ReplyError(error.code, f"{error.text} (answer of the node at {address})") from error
-            _log.info("joining: %s %s; asking again", error.code, error.text)
+            if error.text != self._logged:
+                self._logged = error.text
+                _log.info("joining: %s %s; asking again", error.code, error.text)
+            if error.code == "INPROG":
+                await self._make_way(address, status)
             return False
+        if replaces:
+            _log.info(
+                "joining: this node takes the place of node %d, as node %d", replaces, self._node.node_id
+            )
         return True
 
-    def _replaced(self, status: dict[bytes, Any]) -> NodeId:
+    async def _make_way(self, address: str, status: Status) -> None:
+        """Called if another change of the members is in progress. The operator sees to it."""
+
+    def _replaced(self, status: Status) -> NodeId:
         """Return the id of the member that this node replaces; NOBODY if it replaces none."""
         if self._replaces or not self._in_place_at:
             return self._replaces
-        at_our_address = [
-            int(each[b"id"]) for each in _members(status) if each[b"peer"].decode() == self._peer
-        ]
+        at_our_address = [int(each[b"id"]) for each in self._at_own_address(status)]
         return at_our_address[0] if at_our_address and at_our_address[0] != self._node.node_id else NOBODY
 
-    def _go_elsewhere(self, status: dict[bytes, Any]) -> bool:
+    def _at_own_address(self, status: Status) -> list[Status]:
+        return [each for each in members_in(status) if each[b"peer"].decode() == self._peer]
+
+    def _go_elsewhere(self, status: Status) -> bool:
         """Use the addresses that the cluster has for the replaced node, which may have moved.
 
         Called if the leader cannot reach this node at the address in its configuration file.
@@ -239,36 +275,41 @@ class Joining:
         if not self._in_place_at or self._tried_elsewhere:
             return False
         self._tried_elsewhere = True
-        for member in _members(status):
+        for member in members_in(status):
             if int(member[b"id"]) == self._replaces or member[b"peer"] in self._in_place_at:
                 _log.info("joining: not reached at %s; trying %s", self._peer, member[b"peer"].decode())
                 self._peer, self._client = member[b"peer"].decode(), member[b"client"].decode()
                 return True
         return False
 
-    async def _ask_a_member(self) -> tuple[str, dict[bytes, Any]]:
+    async def ask_a_member(self) -> tuple[str, Status]:
         """Return the first address where a member of a cluster answers, and its status."""
         errors: list[str] = []
         for round_ in range(UNREACHABLE_ROUNDS_MAX):
             errors = []
             for address in self._addresses:
-                try:
-                    reply = await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login)
-                    status = fields_of(reply)
-                    if not status[b"members"]:
-                        raise ReplyError("ERR", "this node belongs to no cluster")
+                if status := await self._status_at(address, errors):
                     return address, status
-                except NoAnswer as error:
-                    errors.append(str(error))
-                except ReplyError as error:
-                    errors.append(f"{address}: {error.text}")
-                except (TypeError, ValueError, KeyError):
-                    errors.append(f"{address}: this is not a respraft node")
             if round_ + 1 < UNREACHABLE_ROUNDS_MAX:
                 await asyncio.sleep(RETRY_S)
         raise ReplyError("ERR", f"no member of a cluster answers: {'; '.join(errors)}")
 
-    def _adopt(self, status: dict[bytes, Any]) -> None:
+    async def _status_at(self, address: str, errors: list[str]) -> Status | None:
+        """Return the status of the member at an address. If there is none, add the reason to `errors`."""
+        try:
+            status = fields_of(await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login))
+            if status[b"members"]:
+                return status
+            errors.append(f"{address}: this node belongs to no cluster")
+        except NoAnswer as error:
+            errors.append(str(error))
+        except ReplyError as error:
+            errors.append(f"{address}: {error.text}")
+        except (TypeError, ValueError, KeyError):
+            errors.append(f"{address}: this is not a respraft node")
+        return None
+
+    def _adopt(self, address: str, status: Status) -> None:
         """Choose an id in the cluster that has this status. Raises ReplyError if it is the wrong cluster."""
         node = self._node
         cluster_id = status[b"cluster_id"].decode()
@@ -276,12 +317,16 @@ class Joining:
         if configured and configured != cluster_id:
             raise ReplyError(
                 "ERR",
-                f"that node belongs to cluster {cluster_id!r}, but cluster.id is {configured!r} in the "
-                f"configuration of this node",
+                f"the node at {address} belongs to cluster {cluster_id!r}, but cluster.id is {configured!r} "
+                "in the configuration of this node",
             )
-        chosen = node.node_id if node.cluster_id == cluster_id and not self._id_taken else NOBODY
-        _take_place(node, self._fixed_id or chosen or int(status[b"next_node_id"]), cluster_id)
-        node.contact({int(each[b"id"]): each[b"peer"].decode() for each in _members(status)})
+        _take_place(node, self._choose_id(status), cluster_id)
+        node.contact({int(each[b"id"]): each[b"peer"].decode() for each in members_in(status)})
+
+    def _choose_id(self, status: Status) -> NodeId:
+        node = self._node
+        keeps = node.cluster_id == status[b"cluster_id"].decode() and not self._id_taken
+        return self._fixed_id or (node.node_id if keeps else NOBODY) or int(status[b"next_node_id"])
 
     def _is_member(self) -> bool:
         configuration = self._node.replica.status().applied_configuration
@@ -291,7 +336,7 @@ class Joining:
         return not self._voter or (member.voter and configuration.settled)
 
 
-def _members(status: dict[bytes, Any]) -> list[dict[bytes, Any]]:
+def members_in(status: Status) -> list[Status]:
     """Return the members in a reply to RAFT.STATUS."""
     return [fields_of(each) for each in status[b"members"]]
 
@@ -327,8 +372,8 @@ def note_of(node: ConsensusNode[Any]) -> Rejoin | None:
         check_rejoin(data_dir, note, identity)
     if identity.replaces and identity.node_id:
         _log.info(
-            "this node is node %d. It replaces node %d, which lost data. The configuration file may keep the "
-            "old id",
+            "this node is node %d. It replaces node %d, which lost data or was removed. The configuration "
+            "may keep the old id",
             identity.node_id,
             identity.replaces,
         )
@@ -344,10 +389,11 @@ async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
         file: The configuration as it is in the file. Its addresses are newer than those in the note if the
             node had moved before the repair.
     """
-    own = [address for address in (file.peer.advertise, file.peer.listen) if address]
+    own = [address for address in (file.peer.announce, file.peer.advertise, file.peer.listen) if address]
+    contacts = list(dict.fromkeys([*file.cluster.join, *note.contacts]))
     _log.info(
         "this node lost data and joins its cluster again: asking %s for a new id",
-        " or ".join(note.contacts),
+        " or ".join(contacts),
     )
     logged = ""
     while not is_listed(node):
@@ -357,7 +403,7 @@ async def rejoin(node: ConsensusNode[Any], note: Rejoin, file: Config) -> None:
             )
             return
         try:
-            await Joining(node, note.contacts, in_place_at=own).join()
+            await Joining(node, contacts, in_place_at=own).join()
         except ReplyError as error:
             if error.text != logged:
                 logged = error.text

@@ -10,8 +10,10 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
+from respraft.config import is_wildcard
 from respraft.node.node import ConsensusNode
 from respraft.peer.identify import NodeNotFound
+from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.replica.answer import Answer, Refusal
@@ -19,8 +21,8 @@ from respraft.replica.conf_change import Action, MoveMember
 from respraft.replica.reconfiguration import ChangeDone
 from respraft.resp.errors import ReplyError, no_leader
 from respraft.resp.replies import OK, Reply, SimpleString
-from respraft.server.cluster.join import Joining, found
-from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
+from respraft.server.cluster.join import Joining, client_addresses, found
+from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, login_of
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.refusals import NO_CLUSTER, change_error, refusal_error
 
@@ -31,9 +33,6 @@ takes a few round trips, and the time to connect to new nodes."""
 INVITATION_S: Final = 60.0
 """How long to wait for a node that was asked to join. If it needs longer to catch up, it continues by
 itself."""
-
-LOOK_S: Final = 2.0
-"""How long to wait for the status of a node at its new address."""
 
 _log: Final = logging.getLogger("respraft.server")
 
@@ -122,8 +121,14 @@ class Cluster:
     def change(self, action: Action, then: Callable[[ChangeDone], Reply]) -> Deferred:
         """Ask the leader to change the members. `then` makes the reply when it is done."""
         if isinstance(action, MoveMember):
-            return self._later(self._move(action, then))
+            return self._later(self._move(action, then, identifies=True))
         return self._change(action, then)
+
+    def announce(self, action: MoveMember) -> Deferred:
+        """Store the addresses that a member has in its settings. The only member need not reach its own."""
+        configuration = self._node.replica.status().raft.configuration
+        has_peers = configuration is not None and len(configuration.members) > 1
+        return self._later(self._move(action, lambda _done: OK, identifies=has_peers))
 
     def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
         """Ask the node at the client address `address` to join this cluster."""
@@ -158,38 +163,43 @@ class Cluster:
             client.reply.resolve(_refused(refusal))
         return client.reply
 
-    async def _move(self, action: MoveMember, then: Callable[[ChangeDone], Reply]) -> Reply:
-        """Check that the member answers at its new addresses, then store them. Other nodes could not reach it
-        at wrong addresses."""
+    async def _move(
+        self, action: MoveMember, then: Callable[[ChangeDone], Reply], *, identifies: bool
+    ) -> Reply:
+        """Check that the member answers at its new peer address, then store its addresses.
+
+        Other nodes could not reach it at a wrong one. Its client address may be one that only clients reach,
+        and may lead to another node from here.
+        """
         configuration = self._node.replica.status().raft.configuration
         if configuration is not None and configuration.member(action.id) is not None:
             try:
-                await self._node.network.identify(action.id, action.peer)
-                if action.client:
-                    await self._look_for_clients(action.id, action.client)
+                self._check_addresses(configuration, action)
+                if action.peer and identifies:
+                    await self._node.network.identify(action.id, action.peer)
             except NodeNotFound as error:
                 raise ReplyError("ERR", f"invalid node address: {error}. Nothing was changed") from error
         return await reply_of(self._change(action, then))
 
-    async def _look_for_clients(self, node_id: NodeId, address: str) -> None:
-        """Raise NodeNotFound unless node `node_id` of this cluster has the client address `address`."""
-        try:
-            reply = await ask(address, "RAFT.STATUS", timeout_s=LOOK_S, **self._login)
-            status = fields_of(reply)
-            there = (int(status[b"node_id"]), status[b"cluster_id"].decode())
-        except NoAnswer as error:
-            raise NodeNotFound(str(error)) from error
-        except (ReplyError, TypeError, ValueError, KeyError, AttributeError) as error:
-            raise NodeNotFound(f"{address}: this is not a respraft node") from error
-        if there != (node_id, self._node.cluster_id):
-            raise NodeNotFound(f"{address} belongs to node {there[0]} of cluster {there[1]!r}")
+    def _check_addresses(self, configuration: Configuration, action: MoveMember) -> None:
+        """Raise NodeNotFound if a new address is certainly wrong."""
+        for address in (action.peer, action.client):
+            if address and is_wildcard(address):
+                raise NodeNotFound(f"nobody can connect to {address}")
+        for member in configuration.members if action.client else ():
+            if member.id != action.id and member.client == action.client:
+                raise NodeNotFound(
+                    f"{action.client} belongs to node {member.id} of cluster {self._node.cluster_id!r}"
+                )
+            if action.client == ((action.peer if member.id == action.id else "") or member.peer):
+                raise NodeNotFound(f"{action.client} is the peer address of node {member.id}")
 
     async def _invite(self, address: str, node_id: NodeId, *, voter: bool) -> Reply:
         configuration = self._node.replica.status().raft.configuration
         own = configuration.member(self._node.node_id) if configuration is not None else None
         if own is None:
             raise ReplyError("NOCLUSTER", NO_CLUSTER)
-        args = ["RAFT.CLUSTER", "JOIN", own.client]
+        args = ["RAFT.CLUSTER", "JOIN", *client_addresses(self._node.config, own)]
         args += ["ID", str(node_id)] if node_id != NOBODY else []
         args += [] if voter else ["LEARNER"]
         try:

@@ -12,11 +12,11 @@ _PORT: Final = struct.Struct("<H")
 
 
 class SentinelPorts(BusReceiver):
-    def __init__(self, own_address: str, send: Send) -> None:
-        """Take `client.sentinel_listen`, and a function that sends a bus message."""
+    def __init__(self, own_address: str, send: Send, announced_port: int = 0) -> None:
+        """Take `client.sentinel_listen`, a sender of bus messages, and `client.sentinel_announce_port`."""
         self.by_node: Final[dict[NodeId, int]] = {}
         """Of the connected nodes that have one."""
-        self._own = _PORT.pack(parse_address(own_address)[1]) if own_address else b""
+        self._own = _PORT.pack(announced_port or parse_address(own_address)[1]) if own_address else b""
         self._send_to = send
         self._linked: set[NodeId] = set()
 

@@ -30,6 +30,7 @@ class Topic(bytes, Enum):
     REPORTS = b"r"
     EVENTS = b"e"
     SENTINEL_PORTS = b"n"
+    ADDRESSES = b"a"
 
 
 class Bus(BusReceiver):

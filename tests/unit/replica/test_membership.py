@@ -381,3 +381,17 @@ def test_a_node_that_was_away_answers_a_leader_that_its_log_does_not_have(moved:
     cluster.restart(away.id)
     cluster.until(lambda: linked(cluster) and away.core.configuration == newest.core.configuration)
     assert (away.targets or {})[4] == address, "now by its log"
+
+
+def test_a_new_node_replaces_a_member_only_when_that_is_gone() -> None:
+    cluster = Cluster()
+    leader, old = cluster.leader_id(), cluster.followers()[0].id
+    newcomer = cluster.newcomer(4)
+    for alive in (old, leader):
+        done = change(cluster, leader, AddMember(member(4), replaces=alive))
+        assert isinstance(done, ChangeDone) and done.code == "StillAlive"
+    assert applied(cluster.nodes[leader]).voters() == (1, 2, 3)
+
+    cluster.crash(old)
+    assert change(cluster, leader, AddMember(member(4), replaces=old)) == ChangeDone(4, "", "")
+    cluster.until(lambda: linked(cluster) and old in applied(newcomer).removed_ids)

@@ -23,13 +23,12 @@ class JoiningNode:
         self.logged: Configuration | None = None
         self.removed = False
         self.node_id, self.cluster_id = US.id, "test"
-        peer, client = (
-            SimpleNamespace(advertise="", listen=each, requirepass="pa55", tls="")
-            for each in (US.peer, US.client)
-        )
         self.certificates = None
         self.config = SimpleNamespace(
-            node=SimpleNamespace(id=0), cluster=SimpleNamespace(id="", members=()), peer=peer, client=client
+            node=SimpleNamespace(id=0),
+            cluster=SimpleNamespace(id="", members=()),
+            client=SimpleNamespace(requirepass="pa55", tls=""),
+            announced=(US.peer, US.client),
         )
         self.log_store = SimpleNamespace(
             identity=lambda: SimpleNamespace(replaces=2, incarnation=US.incarnation)

@@ -1,0 +1,72 @@
+"""Nodes that join by `cluster.join`, and addresses that are announced."""
+
+from pathlib import Path
+from typing import Any
+
+from tests.integration.certificates import Files
+from tests.integration.cluster import Cluster, ClusterFactory
+from tests.integration.eventually import eventually
+from tests.integration.ports import free_ports
+from tests.integration.test_membership import address, peer_address, run
+
+
+def test_a_node_joins_with_tls_and_a_password_when_the_cluster_comes(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    files = Files(tmp_path)
+    settings: dict[str, Any] = {**files.settings("required")}
+    settings["client"]["requirepass"] = "pa55"
+    cluster = make_cluster(nodes=2, settings=settings)
+    for node_id in cluster.nodes:  # Node 1 is a cluster by itself, and node 2 knows only its address.
+        path = cluster.nodes[node_id].directory / "respraft.toml"
+        lines = [line for line in path.read_text().splitlines() if "id = 2" not in line]
+        if node_id == 2:
+            lines = [line for line in lines if not line.startswith(("members", "  {", "]", "id = "))]
+            lines.insert(lines.index("[cluster]") + 1, f'join = ["{address(cluster, 1)}"]')
+        path.write_text("\n".join(lines))
+    cluster.launch(2)
+    eventually(lambda: f"cannot connect to {address(cluster, 1)}" in cluster.log_text(2), what="it says why")
+    assert "cannot join the cluster yet" in cluster.http(2, "/readyz")[1]
+
+    cluster.start(1)
+    cluster.wait_ready(2)
+    assert cluster.stop(2) == 0
+    cluster.start(2)
+    with cluster.client(
+        2, ssl=True, ssl_ca_certs=str(files.authorities), password="pa55", protocol=3
+    ) as client:
+        members = client.execute_command("RAFT.STATUS")[b"members"]
+    assert [(each[b"id"], each[b"voter"]) for each in members] == [(1, True), (2, True)]
+
+
+def addresses_of(cluster: Cluster, asked: int, node_id: int) -> tuple[str, str]:
+    [row] = [row for row in run(cluster, asked, "RAFT.NODE", "LIST") if row["id"] == node_id]
+    return row["peer"], row["client"]
+
+
+def test_the_cluster_follows_the_addresses_that_a_member_announces(steady_cluster: Cluster) -> None:
+    cluster = steady_cluster
+    leader, [moved, _] = cluster.leader(), cluster.followers()
+    published, by_hand, of_leader = [f"127.0.0.1:{port}" for port in free_ports(3)]  # Nothing listens there.
+    assert cluster.stop(moved) == 0
+    cluster.move(moved)
+    path = cluster.nodes[moved].directory / "respraft.toml"
+    text = path.read_text().replace("[peer]", f'[peer]\nannounce = "{peer_address(cluster, moved)}"')
+    path.write_text(text.replace("[client]", f'[client]\nannounce = "{published}"'))
+    cluster.start(moved)
+    assert addresses_of(cluster, leader, moved) == (peer_address(cluster, moved), published)
+    assert published in str(run(cluster, leader, "RAFT.SERVER", "LIST"))
+
+    # RAFT.NODE MOVE holds over a restart with the same settings.
+    note = cluster.nodes[moved].data / "announced.json"
+    eventually(lambda: published in note.read_text(), what="it has noted its addresses")
+    assert run(cluster, leader, "RAFT.NODE", "MOVE", moved, peer_address(cluster, moved), by_hand) == "OK"
+    assert cluster.stop(moved) == 0
+    cluster.start(moved)
+    assert addresses_of(cluster, leader, moved)[1] == by_hand
+
+    # A member whose announced address leads nowhere can still add a node.
+    assert run(cluster, leader, "RAFT.NODE", "MOVE", leader, peer_address(cluster, leader), of_leader) == "OK"
+    assert run(cluster, leader, "RAFT.LEADER") == of_leader
+    cluster.newcomer(4)
+    assert run(cluster, leader, "RAFT.NODE", "ADD", 0, address(cluster, 4)) == [4, "test"]
