@@ -1,6 +1,10 @@
 # One respraft node.
 #
 #   docker build -t respraft .
+#   docker run -p 127.0.0.1:7001:7001 -e RESPRAFT_CLIENT_REQUIREPASS=PASSWORD -v respraft-1:/data respraft
+#
+# That is a cluster of one node (conf/containers/respraft.toml). With a configuration of your own:
+#
 #   docker run -v ./respraft.toml:/etc/respraft/respraft.toml:ro -v respraft-1:/data respraft
 #
 # Three of them: docker compose -f conf/compose.yaml up
@@ -21,7 +25,10 @@ FROM python:3.11-slim
 RUN useradd --uid 10001 --user-group --no-create-home --home-dir /data --shell /usr/sbin/nologin respraft \
     && install --directory --owner=respraft --group=respraft --mode=0700 /data
 COPY --from=build /opt/respraft /opt/respraft
-ENV PATH=/opt/respraft/bin:$PATH PYTHONDONTWRITEBYTECODE=1
+COPY conf/containers/respraft.toml /etc/respraft/
+RUN chmod -R a+rX /etc/respraft
+# With RESPRAFT_CONFIG, `server` with flags, `repair` and `recover` read this file, too.
+ENV PATH=/opt/respraft/bin:$PATH PYTHONDONTWRITEBYTECODE=1 RESPRAFT_CONFIG=/etc/respraft/respraft.toml
 USER 10001
 WORKDIR /data
 VOLUME /data

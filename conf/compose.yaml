@@ -14,6 +14,9 @@
 #   export REDISCLI_AUTH=$(cat conf/secrets/client_password)
 #   redis-cli -p 7001 set hello world; redis-cli -p 7003 get hello
 #
+# The nodes announce the published ports (`announce` in containers/node-*.toml), so clients on this host can also use
+# Cluster and Sentinel mode. Clients in other containers connect to node-1:7001 and so on, without these modes.
+#
 # With Prometheus (127.0.0.1:9090) and Grafana (127.0.0.1:3000, the dashboard "respraft"):
 #
 #   docker compose -f conf/compose.yaml --profile monitoring up --build
@@ -24,7 +27,8 @@ name: respraft
 
 x-node: &node
   image: respraft
-  build: ..
+  # node-1 builds the image. No registry has it.
+  pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -38,18 +42,22 @@ x-node: &node
 services:
   node-1:
     <<: *node
+    build: ..
+    pull_policy: build
     hostname: node-1
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:7201:7201"]
     volumes: ["./containers/node-1.toml:/etc/respraft/respraft.toml:ro", "node-1:/data"]
 
   node-2:
     <<: *node
+    depends_on: [node-1]
     hostname: node-2
     ports: ["127.0.0.1:7002:7001", "127.0.0.1:7202:7201"]
     volumes: ["./containers/node-2.toml:/etc/respraft/respraft.toml:ro", "node-2:/data"]
 
   node-3:
     <<: *node
+    depends_on: [node-1]
     hostname: node-3
     ports: ["127.0.0.1:7003:7001", "127.0.0.1:7203:7201"]
     volumes: ["./containers/node-3.toml:/etc/respraft/respraft.toml:ro", "node-3:/data"]

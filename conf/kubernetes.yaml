@@ -7,13 +7,23 @@
 #   kubectl apply -f conf/kubernetes.yaml
 #
 # Clients in the same namespace connect to respraft:7001. All nodes take reads and writes.
+#
+#   to                     do
+#   grow                   kubectl scale statefulset respraft --replicas=5
+#   shrink                 `respraft member remove` for the last pods, then kubectl scale
+#   replace a lost volume  nothing: the pod joins as a new member, if the others have a quorum
+#
+# "Kubernetes" in docs/operating.md has the steps, also for the loss of the quorum.
 
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: respraft
+  # Pods of release 0.2.0 read the ConfigMap `respraft`, and would not start with this one.
+  name: respraft-config
 data:
-  # ID becomes the ordinal of the pod plus 1. conf/respraft.toml explains each key.
+  # ID becomes the ordinal of the pod plus 1. It counts only for the three founders in `members`, until they lose
+  # their volumes: `respraft member list` shows the real ids. Leave `members` as it is when you scale.
+  # conf/respraft.toml explains each key.
   respraft.toml: |
     [node]
     id = ID
@@ -33,6 +43,14 @@ data:
         { id = 2, peer = "respraft-1.respraft-nodes:7101", client = "respraft-1.respraft-nodes:7001" },
         { id = 3, peer = "respraft-2.respraft-nodes:7101", client = "respraft-2.respraft-nodes:7001" },
     ]
+    # The last name has the addresses of all pods. The founders form no cluster while a pod has the data of one.
+    join = [
+        "respraft-0.respraft-nodes:7001",
+        "respraft-1.respraft-nodes:7001",
+        "respraft-2.respraft-nodes:7001",
+        "respraft-nodes:7001",
+    ]
+    rejoin_after_removal = true
 ---
 # The address for clients: any node that is ready.
 apiVersion: v1
@@ -79,6 +97,8 @@ spec:
   replicas: 3
   # All nodes start at once, because the first start needs all of them.
   podManagementPolicy: Parallel
+  # A rolling update stops the next pod when the last one has been ready for so long.
+  minReadySeconds: 5
   selector:
     matchLabels: {app: respraft}
   template:
@@ -89,7 +109,11 @@ spec:
         prometheus.io/port: "7201"
     spec:
       terminationGracePeriodSeconds: 30
+      # No variables such as RESPRAFT_PORT for the services. Settings have names of the same form.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
+      # Each pod needs a host of its own, so five replicas need five hosts.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -100,25 +124,43 @@ spec:
         - name: respraft
           image: respraft
           command: [sh, -c]
+          # While the file /data/hold exists, the node does not start, so that `respraft recover` can run in its pod.
           args:
             - >-
               sed "s/^id = ID/id = $((${HOSTNAME##*-} + 1))/" /config/respraft.toml > /tmp/respraft.toml &&
+              while [ -e /data/hold ]; do sleep 1; done &&
               exec respraft server --config /tmp/respraft.toml
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
+            - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7001"}
           ports:
             - {name: redis, containerPort: 7001}
             - {name: peer, containerPort: 7101}
             - {name: http, containerPort: 7201}
+          # A node checks its log before it answers, and /data/hold may keep it back. Both may take an hour.
+          startupProbe:
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 5
+            failureThreshold: 1800
           # /livez and not /readyz, because a node that waits for a quorum must not be restarted.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
-          # With a limit for memory here, node.memory_bytes is a share of it. Otherwise it is a share of the host.
+            timeoutSeconds: 5
+          # node.memory_bytes is three quarters of this limit. Request as much as the limit if your hosts have room:
+          # a host that is short of memory first evicts pods that use more than they have requested.
           resources:
             requests: {cpu: "1", memory: 512Mi}
+            limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -130,7 +172,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
-          configMap: {name: respraft}
+          configMap: {name: respraft-config}
         - name: secrets
           secret: {secretName: respraft, defaultMode: 0440}
         - name: tmp

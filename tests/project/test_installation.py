@@ -59,3 +59,14 @@ def test_the_image_is_built_with_each_file_that_the_package_needs() -> None:
     sent = re.findall(r"^!(.+)$", (PROJECT / ".dockerignore").read_text(), re.MULTILINE)
     assert needed <= set(" ".join(copied).split())
     assert needed <= set(sent)
+    assert set(" ".join(copied).split()) == set(sent)
+    assert all((PROJECT / path).exists() for path in sent)
+
+
+def test_one_container_builds_the_image_and_each_announces_its_published_port() -> None:
+    services = yaml.safe_load((CONF / "compose.yaml").read_text())["services"]
+    nodes = {name: each for name, each in services.items() if each["image"] == "respraft"}
+    assert [name for name, each in nodes.items() if "build" in each] == ["node-1"]
+    for name, each in nodes.items():
+        client = tomllib.loads((CONF / f"containers/{name}.toml").read_text())["client"]
+        assert f"{client['announce']}:{client['listen'].rpartition(':')[2]}" in each["ports"]

@@ -1,0 +1,103 @@
+"""The StatefulSet of conf/kubernetes.yaml as plain processes.
+
+Each pod runs the command of the manifest in a shell, with its environment and its ConfigMap. Mount points
+become directories, and the name and port of a pod become a port on loopback.
+"""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any, Final
+
+import redis
+import yaml
+
+from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.ports import LOOPBACK
+
+MANIFEST: Final = REPOSITORY / "conf/kubernetes.yaml"
+SECRETS: Final = {"client_password": "the password", "cluster_secret": "the secret of the pods"}
+INJECTED: Final = {
+    "RESPRAFT_PORT": "tcp://127.0.0.1:7001",
+    "RESPRAFT_PORT_7001_TCP_ADDR": "127.0.0.1",
+    "RESPRAFT_SERVICE_HOST": "127.0.0.1",
+    "RESPRAFT_SERVICE_PORT": "7001",
+}
+"""What the service `respraft` adds to the environment, unless a pod has `enableServiceLinks: false`."""
+
+
+class Pods(Cluster):
+    """Five pods, by their ordinal plus 1. Nothing runs before `launch`. `data` of a node is its volume."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, nodes=5)
+        self.manifest = MANIFEST.read_text()
+        self._programs = directory / "bin"
+        self._programs.mkdir()
+        program = self._programs / "respraft"
+        program.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m respraft "$@"\n')
+        program.chmod(0o700)
+
+    def launch(self, node_id: int) -> None:
+        node = self.nodes[node_id]
+        assert not node.alive, f"pod {node_id} runs already"
+        resources = {each["kind"]: each for each in yaml.safe_load_all(self.manifest)}
+        [container] = resources["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+        for mount in container["volumeMounts"]:
+            (node.directory / mount["mountPath"][1:]).mkdir(exist_ok=True)
+        for name, text in SECRETS.items():
+            (node.directory / "secrets" / name).write_text(text)
+        for name, text in resources["ConfigMap"]["data"].items():
+            (node.directory / "config" / name).write_text(self._local(node_id, text))
+        words = [self._local(node_id, word) for word in (*container["command"], *container["args"])]
+        self._container = container
+        with node.output.open("ab") as output:
+            node.process = subprocess.Popen(
+                words,
+                cwd=node.code,
+                env=self._environment(node_id),
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=subprocess.STDOUT,
+                start_new_session=True,
+            )
+
+    def execute(self, node_id: int, command: str) -> str:
+        """Run a command as `kubectl exec` does, and return its output."""
+        words, environment = ["sh", "-c", self._local(node_id, command)], self._environment(node_id)
+        done = subprocess.run(words, cwd=REPOSITORY, env=environment, capture_output=True, text=True)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def client(self, node_id: int, **options: Any) -> redis.Redis:
+        return super().client(node_id, password=SECRETS["client_password"], **options)
+
+    def _environment(self, node_id: int) -> dict[str, str]:
+        name = f"respraft-{node_id - 1}"
+        own = {"HOSTNAME": name}
+        for each in self._container.get("env", ()):
+            if "valueFrom" in each:
+                own[each["name"]] = {"metadata.name": name}[each["valueFrom"]["fieldRef"]["fieldPath"]]
+            else:
+                value = re.sub(r"\$\((\w+)\)", lambda found: own[found[1]], each["value"])
+                own[each["name"]] = self._local(node_id, value)
+        return {**os.environ, **INJECTED, **own, "PATH": f"{self._programs}:{os.environ['PATH']}"}
+
+    def _local(self, node_id: int, text: str) -> str:
+        """Replace the paths and addresses in a text, as the pod sees them."""
+
+        def address(pod: int, port: str) -> str:
+            node = self.nodes[pod]
+            ports = {"7001": node.client_port, "7101": node.peer_port, "7201": node.http_port}
+            return f"{LOOPBACK}:{ports[port]}"
+
+        home = self.nodes[node_id].directory
+        text = re.sub(r"/(?:data|config|secrets|tmp)/", lambda found: f"{home}{found[0]}", text)
+        text = re.sub(r"0\.0\.0\.0:(\d+)", lambda found: address(node_id, found[1]), text)
+        text = re.sub(
+            r"respraft-(\d)\.respraft-nodes:(\d+)", lambda found: address(int(found[1]) + 1, found[2]), text
+        )
+        return text.replace('"respraft-nodes:7001"', ", ".join(f'"{address(n, "7001")}"' for n in self.nodes))
