@@ -66,7 +66,10 @@ def _lines_of(record: logging.LogRecord) -> Iterator[str]:
 
 
 def log_to_stderr(level: int = logging.INFO) -> None:
-    """Write the log to stderr."""
-    stream = logging.StreamHandler(sys.stderr)
-    stream.setFormatter(LineFormat())
-    logging.basicConfig(level=level, handlers=[stream])
+    """Write the log to stderr, unless this process has a log already."""
+    root = logging.getLogger()
+    if not root.hasHandlers():
+        stream = logging.StreamHandler(sys.stderr)
+        stream.setFormatter(LineFormat())
+        root.addHandler(stream)
+        root.setLevel(level)
