@@ -1,11 +1,37 @@
-# Alerting rules for Prometheus. Each cluster must be one job, with "respraft" in its name. `critical`: the cluster does
-# not serve clients, or soon will not. `warning`: look at it today. Each description says what to do. `make generate`
-# copies the descriptions into docs/monitoring.md.
+# Alerting rules for Prometheus. A job may have any name, and other targets too. The nodes with the same `job` and
+# `namespace` are one cluster. `critical`: the cluster does not serve clients, or soon will not. `warning`: look at it
+# today. Each description says what to do. `make generate` copies the descriptions into docs/monitoring.md.
 groups:
   - name: respraft
     rules:
+      # 1 or 0 for each node. In this order: a node that cannot be scraped, one that answers, one that service discovery
+      # has dropped, and a target that has never answered, which only the name of its job identifies.
+      - record: respraft:up
+        expr: >-
+          (up == 0 and on (job, namespace, instance) last_over_time(respraft_has_leader[3d]))
+          or on (job, namespace, instance) (respraft_has_leader * 0 + 1)
+          or on (job, namespace, instance) (last_over_time(respraft_has_leader[1d]) * 0 unless on (namespace, instance) respraft_has_leader)
+          or on (job, namespace, instance) (max_over_time(up{job=~".*respraft.*"}[3d]) == 0 and up)
+
+      # Exists while all members of a cluster answer and know a leader.
+      - record: respraft:complete
+        expr: >-
+          count by (job, namespace) (respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1)
+          == max by (job, namespace) (respraft_members and respraft_has_leader == 1 unless respraft_is_removed == 1)
+
+      # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
+      - record: respraft:removal
+        expr: >-
+          group by (job, namespace, instance) (respraft_is_removed == 1)
+          or group by (job, namespace, instance) (respraft_has_leader == 1 and respraft:up == 1) * 0
+          or group by (job, namespace, instance) (
+          (respraft:up unless respraft_members == 0) and on (job, namespace) respraft:complete)
+
+      - record: respraft:removed
+        expr: last_over_time(respraft:removal[3d]) == 1
+
       - alert: RespraftNoLeader
-        expr: max by (job) (respraft_has_leader) == 0
+        expr: max by (job, namespace) (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -15,7 +41,12 @@ groups:
             reach each other. Check which nodes are up, and look at respraft_peer_connected.
 
       - alert: RespraftQuorumLost
-        expr: sum by (job) (up{job=~".*respraft.*"}) <= count by (job) (up{job=~".*respraft.*"}) / 2
+        expr: >-
+          sum by (job, namespace) (
+          respraft:up unless respraft_is_learner == 1 unless respraft_members == 0
+          unless on (job, namespace, instance) respraft:removed)
+          <= (max by (job, namespace) (respraft_voters unless on (job, namespace, instance) respraft:removed)
+          or count by (job, namespace) (respraft:up unless on (job, namespace, instance) respraft:removed)) / 2
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -23,7 +54,7 @@ groups:
           description: Start the other nodes again, with their data directories.
 
       - alert: RespraftNodeDown
-        expr: up{job=~".*respraft.*"} == 0
+        expr: (respraft:up unless on (job, namespace, instance) respraft:removed) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -33,17 +64,17 @@ groups:
             says why the node has stopped, and what to do before you start it again.
 
       - alert: RespraftNodeWithoutLeader
-        expr: respraft_has_leader == 0
+        expr: (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: >-
-            The node refuses its clients with CLUSTERDOWN. It cannot reach the other nodes, or it was removed from the
+            The node refuses its clients with CLUSTERDOWN. It cannot reach the other nodes, or it has not joined a
             cluster. Check its network, and look at RAFT.STATUS.
 
       - alert: RespraftMembershipChangeStuck
-        expr: max by (job) (respraft_membership_changing) == 1
+        expr: max by (job, namespace) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -53,7 +84,7 @@ groups:
             that node, or cancel the change with RAFT.NODE REMOVE.
 
       - alert: RespraftManyLeaderChanges
-        expr: max by (job) (increase(respraft_leader_changes_total[15m])) >= 4
+        expr: max by (job, namespace) (increase(respraft_leader_changes_total[15m])) >= 4
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $value | printf \"%.0f\" }} leader changes in 15 minutes"
@@ -62,7 +93,7 @@ groups:
             long.
 
       - alert: RespraftWritesLost
-        expr: sum by (job) (rate(respraft_proposals_total{outcome="lost"}[5m])) > 0
+        expr: sum by (job, namespace) (rate(respraft_proposals_total{outcome="lost"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -72,7 +103,7 @@ groups:
             the nodes.
 
       - alert: RespraftWritesRefused
-        expr: sum by (job) (rate(respraft_proposals_total{outcome="refused"}[5m])) > 0
+        expr: sum by (job, namespace) (rate(respraft_proposals_total{outcome="refused"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -82,7 +113,7 @@ groups:
             more than the nodes can take (client.in_flight_bytes_hard_max).
 
       - alert: RespraftWritesBlocked
-        expr: max by (job, cause) (respraft_writes_blocked) == 1
+        expr: max by (job, namespace, cause) (respraft_writes_blocked) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -92,7 +123,7 @@ groups:
             delete keys. With client_pause, the writes of its clients wait: send it CLIENT UNPAUSE.
 
       - alert: RespraftSlowWrites
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -101,7 +132,7 @@ groups:
             Look for the cause in the dashboard: fsync times, apply times, round trip times and event loop lag.
 
       - alert: RespraftSlowCommands
-        expr: histogram_quantile(0.99, sum by (job, instance, family, le) (rate(respraft_execution_seconds_bucket[5m]))) > 0.01
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, family, le) (rate(respraft_execution_seconds_bucket[5m]))) > 0.01
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -111,7 +142,7 @@ groups:
             in parts, and let scripts do less at once.
 
       - alert: RespraftLongCommand
-        expr: max by (job, kind, command) (respraft_long_command_age_seconds) > 5
+        expr: max by (job, namespace, kind, command) (respraft_long_command_age_seconds) > 5
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
@@ -120,7 +151,7 @@ groups:
             it. See "Long commands" in `docs/operating.md`.
 
       - alert: RespraftLongCommandsFail
-        expr: max by (job, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
+        expr: max by (job, namespace, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a long command was stopped ({{ $labels.outcome }})"
@@ -129,7 +160,7 @@ groups:
             time or memory. See "Long commands" in `docs/operating.md`.
 
       - alert: RespraftSlowFsync
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -157,7 +188,7 @@ groups:
             data, or give the node a larger disk.
 
       - alert: RespraftLargeCollection
-        expr: max by (job) (respraft_large_collections) > 0
+        expr: max by (job, namespace) (respraft_large_collections) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -168,7 +199,7 @@ groups:
             client.large_collection_bytes.
 
       - alert: RespraftPeerDisconnected
-        expr: respraft_peer_connected == 0
+        expr: (respraft_peer_connected unless on (job, namespace, instance) respraft:removed) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -177,7 +208,7 @@ groups:
             `respraft status` names the cause. If there is none and the peer is up, check the network between the nodes.
 
       - alert: RespraftPeerMisconfigured
-        expr: respraft_peer_failing{cause!~"no_answer|port_closed"} == 1
+        expr: (respraft_peer_failing{cause!~"no_answer|port_closed"} unless on (job, namespace, instance) respraft:removed) == 1
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -187,7 +218,7 @@ groups:
             failure fewer. `respraft status` says what to do.
 
       - alert: RespraftUpgradeUnfinished
-        expr: max by (job) (respraft_feature_level{kind="supported"}) - max by (job) (respraft_feature_level{kind="used"}) > 0
+        expr: max by (job, namespace) (respraft_feature_level{kind="supported"}) - max by (job, namespace) (respraft_feature_level{kind="used"}) > 0
         for: 6h
         labels: {severity: warning}
         annotations:
@@ -207,7 +238,7 @@ groups:
             raft.keep_bytes_max meanwhile.
 
       - alert: RespraftDataDiffers
-        expr: max by (job) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0
+        expr: max by (job, namespace) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the nodes have different data"
@@ -226,7 +257,7 @@ groups:
             RAFT.EVENTS on this node names the command, and its log has a traceback. Report both.
 
       - alert: RespraftItemCannotBeLoaded
-        expr: max by (job) (respraft_unloadable_items) > 0
+        expr: max by (job, namespace) (respraft_unloadable_items) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: a stored user, setting or function library cannot be loaded"
@@ -262,7 +293,7 @@ groups:
             The clients of the node wait. It replays its log after a start, or its CPU is too slow for the load.
 
       - alert: RespraftEventLoopLag
-        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -305,7 +336,7 @@ groups:
             raise the memory limit or lower node.memory_bytes.
 
       - alert: RespraftFileDescriptorsLow
-        expr: process_open_fds{job=~".*respraft.*"} / process_max_fds > 0.8
+        expr: (process_open_fds and on (job, namespace, instance) respraft:up) / process_max_fds > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -30,5 +30,6 @@ def metric_table() -> str:
 def alert_table() -> str:
     """Return each alert with the advice that Prometheus shows."""
     [group] = yaml.safe_load((PROJECT / "conf/alerts.yml").read_text(encoding="utf-8"))["groups"]
-    rows = [(rule["alert"], with_code(rule["annotations"]["description"])) for rule in group["rules"]]
+    alerts = [rule for rule in group["rules"] if "alert" in rule]
+    rows = [(rule["alert"], with_code(rule["annotations"]["description"])) for rule in alerts]
     return table(("alert", "what to do"), rows)

@@ -22,7 +22,7 @@ _CONFIGURATION: Final = """\
 global: {{scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 250ms}}
 rule_files: [alerts.yml]
 scrape_configs:
-  - job_name: respraft
+  - job_name: any-name
     static_configs: [{{targets: {targets}}}]
 """
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+import yaml
 
 from respraft.server.stats import metrics
 
@@ -16,7 +17,7 @@ DASHBOARD: Final = PROJECT / "grafana/dashboards/respraft.json"
 ALERTS: Final = PROJECT / "conf/alerts.yml"
 
 OF_THE_SCRAPE: Final = {"up"}  # Prometheus adds these.
-LABELS_OF_THE_SCRAPE: Final = {"job", "instance"}
+LABELS_OF_THE_SCRAPE: Final = {"job", "namespace", "instance"}
 
 
 def exposed_names() -> set[str]:
@@ -57,19 +58,21 @@ def expressions_of_the_dashboard() -> Iterator[str]:
     )
 
 
-def expressions_of_the_alerts() -> Iterator[str]:
-    for line in ALERTS.read_text(encoding="utf-8").splitlines():
-        if line.strip().startswith("expr:"):
-            yield line.partition("expr:")[2].strip()
+RULES: Final[list[dict[str, Any]]] = yaml.safe_load(ALERTS.read_text(encoding="utf-8"))["groups"][0]["rules"]
+RECORDED: Final = {rule["record"] for rule in RULES if "record" in rule}
 
 
-EXPRESSIONS: Final = [*expressions_of_the_dashboard(), *expressions_of_the_alerts()]
+def expressions_of_the_alerts() -> list[str]:
+    return [rule["expr"] for rule in RULES if "alert" in rule]
+
+
+EXPRESSIONS: Final = [*expressions_of_the_dashboard(), *(rule["expr"] for rule in RULES)]
 
 
 def names_in(expression: str) -> set[str]:
     """Return the names of metrics in an expression."""
     bare = re.sub(r"\{[^}]*\}", "", expression)
-    return set(re.findall(r"\b(?:respraft|process|python)_\w+|\bup\b", bare))
+    return set(re.findall(r"\b(?:respraft|process|python)[_:]\w+|\bup\b", bare))
 
 
 def labels_in(expression: str) -> set[str]:
@@ -83,7 +86,7 @@ def test_metrics_and_labels_in_expressions_exist(expression: str) -> None:
     names = names_in(expression)
 
     assert names, "asks for no metric"
-    assert not names - exposed_names() - OF_THE_SCRAPE
+    assert not names - exposed_names() - OF_THE_SCRAPE - RECORDED
     assert not labels_in(expression) - exposed_labels() - LABELS_OF_THE_SCRAPE
 
 

@@ -62,6 +62,11 @@ IS_LEARNER: Final = Gauge(
     "1 if this node is a member without a vote. It is catching up, or was added as a learner.",
     registry=REGISTRY,
 )
+IS_REMOVED: Final = Gauge(
+    "respraft_is_removed",
+    "1 if this node knows that it was removed from its cluster. Alerts about the members leave it out.",
+    registry=REGISTRY,
+)
 MEMBERS: Final = Gauge(
     "respraft_members",
     "Members of the cluster, including learners. 0: this node belongs to no cluster.",

@@ -15,6 +15,7 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_has_leader",
     "respraft_is_leader",
     "respraft_is_learner",
+    "respraft_is_removed",
     "respraft_disk_stalled",
     "respraft_members",
     "respraft_voters",

@@ -1,0 +1,108 @@
+"""Alerts and panels find the nodes in a job of any name, and leave out other targets and removed members."""
+
+import json
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.project.test_grafana import ALERTS, panels
+
+pytestmark = pytest.mark.requires_tool("promtool")
+
+MINUTES: Final = 5
+"""How long each letter of a history lasts."""
+
+METRICS: Final = (
+    "up",
+    "respraft_has_leader",
+    "respraft_members",
+    "respraft_voters",
+    "respraft_is_removed",
+    "respraft_build_info",
+    "process_open_fds",
+    "process_max_fds",
+)
+STATES: Final[dict[str, tuple[int | None, ...]]] = {
+    "3": (1, 1, 3, 3, 0, 1, 1, 100),  # One of three members.
+    "4": (1, 1, 4, 4, 0, 1, 1, 100),
+    "F": (1, 1, 3, 3, 0, 1, 99, 100),  # Has few file descriptors left.
+    "n": (1, 0, 3, 3, 0, 1, 1, 100),  # Knows no leader.
+    "r": (1, 0, 4, 4, 1, 1, 1, 100),  # Knows that it was removed.
+    "w": (1, 0, 0, 0, 0, 1, 1, 100),  # Waits for a cluster.
+    "o": (1, None, None, None, None, None, 99, 100),  # Another program.
+    "x": (0, *[None] * 7),  # Cannot be scraped.
+    "-": (None,) * 8,  # Is no target.
+}
+
+DOWN, LOST, ALONE = "RespraftNodeDown", "RespraftQuorumLost", "RespraftNodeWithoutLeader"
+ALL_DOWN: Final = [LOST, f"{DOWN} a", f"{DOWN} b", f"{DOWN} c"]
+
+SITUATIONS: Final = (
+    # The job, the histories of the targets a, b, c..., the alerts at the end, and the panel "Nodes up".
+    ("kv", "33 33 33", [], 3),
+    ("kv", "33 33 3x", [f"{DOWN} c"], 2),
+    ("kv", "33 33 3-", [f"{DOWN} c"], 2),
+    ("kv", "3x 3x 3x", ALL_DOWN, 0),
+    ("kv", "3- 3- 3-", ALL_DOWN, 0),
+    ("kv", "3n 3- 3-", [LOST, "RespraftNoLeader", f"{ALONE} a", f"{DOWN} b", f"{DOWN} c"], 1),
+    ("pods", "33 33 FF ox oo xx", ["RespraftFileDescriptorsLow c"], 3),
+    ("pods", "3- 3- 3- oo oo oo oo", ALL_DOWN, 0),
+    ("web", "ox ox xx", [], 0),
+    ("respraft-proxy", "ox ox", [], 0),
+    ("respraft", "xx xx xx", ALL_DOWN, 0),
+    ("kv", "43 43 43 4r", [], 3),
+    ("kv", "43 43 43 4x", [], 3),
+    ("kv", "43 43 43 4-", [], 3),
+    ("kv", "443 443 443 4xx", [], 3),
+    ("kv", "433 433 43x 4xx", [f"{DOWN} c"], 2),
+    ("kv", "43x 43x 43x 4xx", ALL_DOWN, 0),
+    ("kv", "4334 4334 4334 4x4x", [f"{DOWN} d"], 3),  # A new member has the address of a removed one.
+    ("pods", "33 33 3- -3", [], 3),  # A pod comes back at another address.
+    ("kv", "33 33 33 -w", [f"{ALONE} d"], 4),
+)
+
+
+def series_of(job: str, histories: str, namespace: str) -> Iterator[dict[str, str]]:
+    for instance, history in zip("abcdefg", histories.split(), strict=False):
+        for place, metric in enumerate(METRICS):
+            values = [STATES[letter][place] for letter in history for _ in range(MINUTES)]
+            yield {
+                "series": f'{metric}{{job="{job}", namespace="{namespace}", instance="{instance}"}}',
+                "values": " ".join("stale" if value is None else str(value) for value in values),
+            }
+
+
+def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int) -> dict[str, Any]:
+    end = f"{len(histories.partition(' ')[0]) * MINUTES - 1}m"
+    [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes up"]
+    firing = [
+        f'{{alertname="{name}", instance="{node}"}}' for name, _, node in (a.partition(" ") for a in alerts)
+    ]
+    expected = {
+        'count by (alertname, instance) (ALERTS{alertstate="firing"})': [
+            {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
+        ],
+        panel.replace("$job", job): [{"labels": "{}", "value": nodes_up + 3}],
+    }
+    return {
+        "name": f"{job}: {histories}",
+        "interval": "1m",
+        # A sound cluster in another namespace of the job hides nothing.
+        "input_series": [*series_of(job, histories, "one"), *series_of(job, "3333 3333 3333", "two")],
+        "promql_expr_test": [
+            {"expr": expression, "eval_time": end, "exp_samples": samples}
+            for expression, samples in expected.items()
+        ],
+    }
+
+
+def test_each_situation_has_its_alerts(tmp_path: Path) -> None:
+    tests = [promtool_test(*situation) for situation in SITUATIONS]
+    file = tmp_path / "tests.yml"
+    file.write_text(json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}))
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
