@@ -15,3 +15,5 @@ EXIT_INTERNAL_ERROR: Final = 70
 """An unexpected error leaves the state in memory in doubt (EX_SOFTWARE of sysexits.h)."""
 EXIT_STORAGE_FAILED: Final = 74
 """The disk failed, or a database is damaged (EX_IOERR)."""
+EXIT_ADDRESS_MISSING: Final = 75
+"""The host lacks an address of the node, or DNS its name. A later start may work (EX_TEMPFAIL)."""

@@ -12,6 +12,7 @@ Exit codes:
     60  the node was stuck in a command, and its watchdog has ended it
     70  internal error
     74  the disk failed
+    75  the host does not have an address of the node, or its name does not resolve; a later start may work
 """
 
 import argparse
@@ -27,9 +28,15 @@ from respraft.cli.parser import Parser
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.loader import load
 from respraft.config.secrets import others_can_read
-from respraft.exit_codes import EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
+from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.logs import log_to_stderr
-from respraft.node.preflight import check_certificates, check_data_dir, check_listeners, exposures
+from respraft.node.preflight import (
+    AddressMissing,
+    check_certificates,
+    check_data_dir,
+    check_listeners,
+    exposures,
+)
 
 DEFAULT_NODES: Final = 3
 DEFAULT_PORT: Final = 7001
@@ -59,7 +66,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _cluster(arguments)
     except ConfigError as error:
         print(f"respraft: {error}", file=sys.stderr)
-        return EXIT_WRONG
+        return EXIT_ADDRESS_MISSING if isinstance(error, AddressMissing) else EXIT_WRONG
     except KeyboardInterrupt:
         return EXIT_FAILED
 

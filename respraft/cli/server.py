@@ -37,7 +37,7 @@ from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
 from respraft.node.fatal import on_loop_error, start_status, storage_advice
 from respraft.node.node import ConsensusNode
-from respraft.node.preflight import not_usable
+from respraft.node.preflight import UNIX_SOCKET, not_usable
 from respraft.replica.replica import Replica
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster import join
@@ -234,11 +234,8 @@ async def _start(
         await node.listen()
     server = Server(node, table=COMMANDS, keyspace=node.machine, stop=stop, events=events)
     page = page_of(server)
-    with _naming("client.listen", config.client.listen):
-        await server.listen(config.client.listen)
-    if config.client.sentinel_listen:
-        with _naming("client.sentinel_listen", config.client.sentinel_listen):
-            await server.listen(config.client.sentinel_listen, as_sentinel=True)
+    undo.callback(server.abort)
+    await _listen_for_clients(server)
     http = HttpServer(
         live=lambda: (True, "alive"),
         ready=ready,
@@ -289,10 +286,23 @@ async def _start(
     return server
 
 
+async def _listen_for_clients(server: Server) -> None:
+    client = server.config.client
+    if client.unixsocket:  # First, so that it exists when the port answers.
+        with _naming(UNIX_SOCKET, client.unixsocket):
+            await server.listen_on_unix_socket()
+        _log.info("listening for clients on the Unix socket %s", client.unixsocket)
+    with _naming("client.listen", client.listen):
+        await server.listen(client.listen)
+    if client.sentinel_listen:
+        with _naming("client.sentinel_listen", client.sentinel_listen):
+            await server.listen(client.sentinel_listen, as_sentinel=True)
+
+
 @contextlib.contextmanager
 def _naming(key: str, address: str) -> Iterator[None]:
     """Refuse the start if an address cannot be used. Name the key in the configuration, and a remedy."""
     try:
         yield
     except OSError as error:
-        raise StartRefused(not_usable(key, address, error)) from error
+        raise not_usable(key, address, error) from error

@@ -22,6 +22,9 @@ OTHER_FILES: Final = 112
 """The event loop, listening sockets, the files that RocksDB writes, snapshots, backups, workers, and the
 links to a dozen peers."""
 
+UNIX_SOCKET_FILES: Final = 16
+"""The handles that listen on `client.unixsocket`."""
+
 FILES_PER_MEMBER: Final = 3
 """Two links and a snapshot."""
 
@@ -60,7 +63,8 @@ class Shares:
         """Return what is left for clients. It may be negative."""
         ports = [each for each in (config.client, config.peer, config.http) if each.listen != NO_ADDRESS]
         reserved = OTHER_FILES + FILES_PER_MEMBER * len(config.cluster.members) + self.state + self.log
-        reserved += REFUSED_MAX + self.strangers * (len(ports) - 1)
+        reserved += REFUSED_MAX + self.strangers * (len(ports) - (config.client.listen != NO_ADDRESS))
+        reserved += UNIX_SOCKET_FILES if config.client.unixsocket else 0
         if config.client.sentinel_listen != NO_ADDRESS:  # Its connections count as clients.
             ports.append(config.client)
         return self.limit - reserved - self.handshakes * sum(each.tls != OFF for each in ports)

@@ -76,6 +76,18 @@ REPLICA: Final = "replica"
 """The values of `client.follower_role`."""
 
 
+def socket_mode(digits: int) -> int:
+    """Return the permission bits that `client.unixsocketperm` stands for. Raises ConfigError."""
+    if digits in (0, 0o600, 0o660, 0o666, 0o700, 0o770, 0o777):  # TOML and Python have octal numbers.
+        return digits
+    if not 600 <= digits <= 777 or not set(str(digits)).isdisjoint("89"):
+        raise ConfigError(
+            f"client.unixsocketperm is {digits}; it must be three octal digits from 600 to 777, such as 770, "
+            f"or 0 for the umask"
+        )
+    return int(str(digits), 8)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
     """[node]: the id, the data directory, the memory and the watchdog of this node."""
@@ -137,6 +149,14 @@ class ClientConfig:
 
     sentinel_announce_port: int = limit(0, 0, 65_535)
     """The port that clients are told for `sentinel_listen`, with the host of `announce`. 0: its own."""
+
+    unixsocket: str = ""
+    """Path of a Unix socket for Redis clients, in addition to `listen`. It has the same users and passwords,
+    and never uses TLS. "": no socket."""
+
+    unixsocketperm: int = 0
+    """Permissions of that socket, in octal digits as for chmod: 700 for the user of the node, 770 for its
+    group too. A client needs write permission. 0: as the umask says."""
 
     cluster_replies: bool = True
     """Describe the nodes in CLUSTER SLOTS, NODES and the like. With false, these commands fail as in a
@@ -285,6 +305,9 @@ class ClientConfig:
             check_address("client.listen", self.listen)
         if self.sentinel_listen != NO_ADDRESS:
             check_address("client.sentinel_listen", self.sentinel_listen)
+        if not self.unixsocket.isprintable():
+            raise ConfigError(f"client.unixsocket is {self.unixsocket!r}; a path has no control characters")
+        socket_mode(self.unixsocketperm)
         if self.follower_role not in (MASTER, REPLICA):
             raise ConfigError(
                 f'client.follower_role is {self.follower_role!r}; it must be "{MASTER}" or "{REPLICA}"'
@@ -479,6 +502,10 @@ class ClusterConfig:
     """File that contains only the secret, in one line. Use it instead of `secret`. It should have mode 600.
     The node notices changes of the file. To replace the secret while the cluster runs, add the new one as a
     second line on all nodes, and then remove the old one on all nodes."""
+
+    secret_optional: bool = False
+    """Also accept nodes that have no secret. The secret then protects nothing, so use this only while you add
+    it to a running cluster, or remove it: see "Add or remove the cluster secret" in docs/security.md."""
 
     def __post_init__(self) -> None:
         if not self.id and self.members:

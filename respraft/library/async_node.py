@@ -111,7 +111,7 @@ class AsyncNode:
         Raises:
             StartRefused: The node must not use this directory. The message says why, and what to do.
             StorageFailed: The directory cannot be opened.
-            OSError: An address is in use or not available.
+            OSError: An address or the Unix socket is in use or not available.
         """
         if self._node is not None:
             raise RuntimeError("the node is running already")
@@ -134,9 +134,13 @@ class AsyncNode:
             _log.warning("%s", exposure)
         try:
             await node.listen()
-            if self._config.client.listen:
+            client = self._config.client
+            if client.listen or client.unixsocket:
                 self._server = Server(node, table=self._table)
-                await self._server.listen(self._config.client.listen)
+                if client.listen:
+                    await self._server.listen(client.listen)
+                if client.unixsocket:
+                    await self._server.listen_on_unix_socket()
         except BaseException:
             await self._close(node)
             raise
@@ -376,7 +380,7 @@ class AsyncNode:
 
 def _within_open_files(config: Config) -> Config:
     """Leave a quarter of the file descriptors to the program. Its limit is its own, and is not raised."""
-    if not config.client.listen:
+    if not (config.client.listen or config.client.unixsocket):
         return config
     within = shares()
     config, warning = with_room_for_clients(config, within, spare=within.limit // 4)

@@ -62,6 +62,10 @@ class Configuration:
     """A text that proves that a node belongs to the cluster. Without it, all nodes must run on one
     host."""
 
+    secret_optional: bool = False
+    """Also accept nodes that have no secret. Use it only while you add the secret to a running cluster, or
+    remove it."""
+
     trust_network: bool = False
     """Accept nodes on other hosts without a secret."""
 
@@ -70,7 +74,13 @@ class Configuration:
 
     client_listen: str = NO_ADDRESS
     """The address on which this node listens for Redis clients. Default: `client` of its entry in `members`.
-    Without either, the node serves no Redis clients."""
+    Without either, the node has no port for them."""
+
+    client_unixsocket: Path | str = ""
+    """The path of a Unix socket for Redis clients. It works with a port, and without one."""
+
+    client_unixsocketperm: int = 0
+    """The permissions of that socket, such as 770. 0: as the umask says."""
 
     client_password: str = field(default="", repr=False)
     """The password for Redis clients. Without it, the node serves only clients on the same host."""
@@ -112,6 +122,8 @@ class Configuration:
             node=NodeConfig(id=self.id, data_dir=Path(self.directory)),
             client=ClientConfig(
                 listen=self.client_listen or (own.client if own else NO_ADDRESS),
+                unixsocket=str(self.client_unixsocket),
+                unixsocketperm=self.client_unixsocketperm,
                 requirepass=self.client_password,
                 trust_network=self.client_trust_network,
                 max_stale_ms=self.max_stale_ms,
@@ -123,6 +135,7 @@ class Configuration:
             cluster=ClusterConfig(
                 id=self.cluster,
                 secret=self.secret,
+                secret_optional=self.secret_optional,
                 members=tuple(
                     MemberConfig(id=member.id, peer=member.peer, client=member.client)
                     for member in self.members

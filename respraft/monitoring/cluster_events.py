@@ -10,6 +10,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
+from respraft.logs import printable
 from respraft.node.interface import BusReceiver
 from respraft.raft.message import NodeId
 from respraft.server.runtime.bus import Send
@@ -99,6 +100,7 @@ class ClusterEvents(BusReceiver):
         if len(data) > BUS_MESSAGE_BYTES_MAX:
             raise ValueError(f"it has {len(data)} bytes of events")
         try:
-            self._others[sender] = _decode(data)
+            events = _decode(data)
         except msgspec.DecodeError as error:
             raise ValueError(f"it has no valid events: {error}") from error
+        self._others[sender] = [msgspec.structs.replace(each, text=printable(each.text)) for each in events]

@@ -24,6 +24,7 @@ import msgspec
 
 from respraft import version as build
 from respraft.engine.definition import Definition
+from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.interface import PeerStatus
@@ -193,12 +194,12 @@ class StatusPage:
             feature_level=level_of(nodes),
             works=verdict.works,
             headline=verdict.headline,
-            findings=verdict.findings,
-            notes=verdict.notes,
+            findings=[printable(each) for each in verdict.findings],
+            notes=[printable(each) for each in verdict.notes],
             nodes=[
                 Row(
                     id=node.id,
-                    address=node.address if everything else "",
+                    address=printable(node.address) if everything else "",
                     state=node.summary,
                     version=node.version,
                     works=node.takes_part,

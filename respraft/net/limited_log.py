@@ -9,6 +9,8 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from respraft.logs import printable
+
 REPEAT_S: Final = 60.0
 LINES_PER_MINUTE_MAX: Final = 60
 
@@ -32,4 +34,4 @@ class LimitedLog:
         if text in self._logged_at or len(self._logged_at) >= LINES_PER_MINUTE_MAX:
             return
         self._logged_at[text] = now
-        self._log.warning("%s", text)
+        self._log.warning("%s", printable(text))  # A program that uses the library has its own formatter.

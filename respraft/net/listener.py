@@ -1,4 +1,4 @@
-"""Listens on a port of a node, with TLS or without it. All ports get the same socket options.
+"""Listens on a port of a node, with TLS or without it, or on a Unix socket. All ports get the same options.
 
 In one pass of the event loop, libuv accepts one connection for each listening handle. If the loop is busy,
 passes are long, and a client behind hundreds of others would wait for seconds. Therefore several handles
@@ -11,8 +11,10 @@ import socket
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
+from respraft.config.open_files import UNIX_SOCKET_FILES
 from respraft.net.resolver import RESOLVER, Resolver
 from respraft.net.tls import Incoming, TlsPort
+from respraft.net.unix_socket import SocketFile
 
 HANDLES: Final = 16
 """Clients that are accepted in one pass. Each new connection wakes all handles, so more handles cost time."""
@@ -30,10 +32,13 @@ _NOT_HERE: Final = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 class Listener:
-    """An open port."""
+    """An open port, or a Unix socket."""
 
-    def __init__(self, servers: Sequence[asyncio.Server | TlsPort], port: int) -> None:
+    def __init__(
+        self, servers: Sequence[asyncio.Server | TlsPort], port: int, file: SocketFile | None = None
+    ) -> None:
         self.port = port
+        self._file = file
         self._servers = servers
 
     @classmethod
@@ -70,19 +75,36 @@ class Listener:
         port = sockets[0].getsockname()[1]
         if tls is not None:
             return cls([TlsPort(accept, sockets, tls)], port)
-        loop = asyncio.get_running_loop()
-        servers = []
-        for listening in sockets:
-            for handle in [listening, *(listening.dup() for _ in range(handles - 1))]:
-                # asyncio's own loop accepts a whole backlog in one pass, before any connection is counted.
-                servers.append(await loop.create_server(accept, sock=handle, backlog=1))
-                handle.listen(BACKLOG)
-        return cls(servers, port)
+        return cls([server for each in sockets for server in await _serve(accept, each, handles)], port)
+
+    @classmethod
+    async def open_unix(cls, accept: Callable[[], asyncio.BaseProtocol], path: str, mode: int) -> Self:
+        """Listen on a Unix socket with the permissions `mode`. Raises OSError."""
+        file = SocketFile(path, mode)
+        try:
+            return cls(await _serve(accept, file.socket, UNIX_SOCKET_FILES), 0, file)
+        except BaseException:
+            file.remove()
+            raise
 
     def close(self) -> None:
         """Accept no more connections. Accepted connections stay open."""
+        if self._file is not None:
+            self._file.remove()
         for server in self._servers:
             server.close()
+
+
+async def _serve(
+    accept: Callable[[], asyncio.BaseProtocol], listening: socket.socket, handles: int
+) -> list[asyncio.Server]:
+    loop = asyncio.get_running_loop()
+    servers = []
+    for handle in [listening, *(listening.dup() for _ in range(handles - 1))]:
+        # asyncio's own loop accepts a whole backlog in one pass, before any connection is counted.
+        servers.append(await loop.create_server(accept, sock=handle, backlog=1))
+        handle.listen(BACKLOG)
+    return servers
 
 
 def bound_sockets(addresses: Sequence[str], port: int) -> list[socket.socket]:

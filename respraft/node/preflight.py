@@ -2,12 +2,28 @@
 
 import errno
 import os
+import socket
 from pathlib import Path
+from typing import Final
 
-from respraft.config import Config, ConfigError, is_exposed, parse_address
+from respraft.config import REQUIRED, Config, ConfigError, is_exposed, parse_address
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
 from respraft.net.tls import Certificates
+from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
+
+UNIX_SOCKET: Final = "client.unixsocket"
+
+SECRET_OPTIONAL: Final = (
+    "cluster.secret_optional is true, so this node accepts peers without the cluster secret. Remove this "
+    "setting when all nodes have the secret, and restart them one at a time"
+)
+
+_NOT_YET: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
+
+
+class AddressMissing(ConfigError):
+    """The host lacks an address of the node, or DNS lacks its name. Both can come late when a host boots."""
 
 
 def check_data_dir(config: Config) -> None:
@@ -38,24 +54,70 @@ def check_listeners(config: Config) -> None:
             for trial in bound_sockets(RESOLVER.resolve_at_start(host), port):
                 trial.close()
         except OSError as error:
-            text = not_usable(key, address, error)
-            raise ConfigError(f"{text}. Nothing was changed") from error
+            raise not_usable(key, address, error, ". Nothing was changed") from error
+    if config.client.unixsocket:
+        try:
+            _check_socket_path(config.client.unixsocket, config.node.data_dir)
+        except OSError as error:
+            raise not_usable(UNIX_SOCKET, config.client.unixsocket, error, ". Nothing was changed") from error
 
 
-def not_usable(key: str, address: str, error: OSError) -> str:
-    """Return why a node cannot listen on an address, the key in the configuration, and a remedy."""
+def _check_socket_path(path: str, data_dir: Path) -> None:
+    is_stale(path)
+    directory = Path(path).parent
+    if not directory.exists() and data_dir.resolve().is_relative_to(directory.resolve()):
+        return  # The node creates it.
+    directory.stat()
+    if not os.access(directory, os.W_OK | os.X_OK):
+        raise OSError(errno.EACCES, os.strerror(errno.EACCES))
+
+
+def not_usable(key: str, address: str, error: OSError, end: str = "") -> ConfigError:
+    """Return an error that says why a node cannot listen on the address of a key, and what to do."""
+    start = f"cannot listen on {address} ({key})"
+    if key == UNIX_SOCKET:
+        return ConfigError(f"{start}. {_socket_remedy(address, error)}{end}")
     host, _, port = address.rpartition(":")
     if isinstance(error, LookupFailed):
-        return (
+        text = (
             f"{key} is {address}, but {host} cannot be resolved: {error}. Correct the name, or write an IP "
             "address of this host"
         )
+        try:
+            host.encode("idna")
+        except UnicodeError:  # No name server can ever have it.
+            return ConfigError(text + end)
+        return AddressMissing(f"{text}. If DNS gets the name later, start the node again{end}")
+    if error.errno in _NOT_YET or isinstance(error, socket.gaierror):  # The interface in fe80::1%eth1.
+        return AddressMissing(
+            f"{start}. This host does not have this address: correct {key}, or start the node again when "
+            f"the network is up{end}"
+        )
     remedy = {
         errno.EADDRINUSE: f"Another program uses this port: `ss -tlnp sport = :{port}` shows which one",
-        errno.EADDRNOTAVAIL: f"This host does not have this address: correct {key}",
         errno.EACCES: "Only root may use ports below 1024: choose another one",
     }.get(error.errno or 0, str(error))
-    return f"cannot listen on {address} ({key}). {remedy}"
+    return ConfigError(f"{start}. {remedy}{end}")
+
+
+def _socket_remedy(path: str, error: OSError) -> str:
+    directory = Path(path).absolute().parent
+    missing = f"There is no directory {directory}: create it for the user of the node, or choose another path"
+    forbidden = (
+        f"User {os.geteuid()} cannot write in {directory}, or another user owns the socket. Choose a "
+        "directory that belongs to this user. With the systemd unit, that is /run/respraft"
+    )
+    return {
+        errno.EADDRINUSE: "Another process listens on this socket: `ss -xlp` shows which one. Each node "
+        "needs its own path",
+        errno.ENOTSOCK: "This file exists and is not a socket: remove it, or choose another path",
+        errno.ENAMETOOLONG: f"The path is too long: that of a Unix socket has at most {PATH_BYTES_MAX} bytes",
+        errno.ENOENT: missing,
+        errno.ENOTDIR: missing,
+        errno.EACCES: forbidden,
+        errno.EPERM: forbidden,
+        errno.EROFS: forbidden,
+    }.get(error.errno or 0, f"{error.strerror}: choose another path")
 
 
 def check_certificates(config: Config) -> None:
@@ -79,7 +141,9 @@ def exposures(config: Config) -> list[str]:
                 "to serve others"
             )
             found.append(f"client.{key} = {address}: {others}")
-    if is_exposed(config.peer.listen) and not config.cluster.secret:
+    if config.cluster.secret and config.cluster.secret_optional:
+        found.append(SECRET_OPTIONAL)
+    if is_exposed(config.peer.listen) and not config.cluster.secret and config.peer.tls != REQUIRED:
         found.append(
             f"peer.listen = {config.peer.listen}: peer.trust_network is true, so anybody who can reach this "
             f"port can read, change and delete all data. Set cluster.secret, or use a firewall that lets "

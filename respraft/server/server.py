@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from respraft.compat import CURRENT, Compat
 from respraft.config import OFF, Config, parse_address
+from respraft.config.schema import socket_mode
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.engine.table import CommandTable
@@ -263,6 +264,11 @@ class Server:
         host, port = parse_address(address)
         accept = self.clients.accept_as_sentinel if as_sentinel else self.clients.accept
         self._listeners.append(await Listener.open(accept, host, port, tls=tls, handles=HANDLES))
+
+    async def listen_on_unix_socket(self) -> None:
+        """Accept clients at `client.unixsocket`. Raises OSError."""
+        path, mode = self.config.client.unixsocket, socket_mode(self.config.client.unixsocketperm)
+        self._listeners.append(await Listener.open_unix(self.clients.accept, path, mode))
 
     async def drain(self, seconds: float) -> None:
         """Accept no more clients, and wait up to `seconds` until the commands in flight are answered."""

@@ -11,6 +11,8 @@ from respraft.engine.blocking import parse_timeout_ms
 from respraft.engine.definition import ADMIN, ALLOW_BUSY, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64, parse_int64_within
+from respraft.logs import printable
+from respraft.net.unix_socket import path_in
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply, Verbatim
 from respraft.server.clients.tracking import PREFIX_BYTES_MAX, PREFIXES_MAX, Tracking
@@ -404,6 +406,7 @@ def _flags(server: ServerView, client: ClientView) -> str:
         "R": tracking is not None and tracking.broken,
         "B": tracking is not None and tracking.broadcast,
         "d": client.watch.changed,
+        "U": bool(path_in(client.address)),
         "r": client.stale_reads,
         "e": client.no_evict,
         "T": client.no_touch,
@@ -446,16 +449,14 @@ def _line(server: ServerView, client: ClientView, command_name: str) -> bytes:
         "tot-mem": client.query_bytes + client.output_bytes,
         "events": "r",
         "cmd": command_name,
-        "user": quoted(client.user.name),
+        "user": printable(client.user.name),
         "redir": -1 if client.tracking is None else client.tracking.redirect,
         "resp": client.protocol,
         "lib-name": client.lib_name.decode("ascii"),
         "lib-ver": client.lib_version.decode("ascii"),
         "tot-cmds": client.commands_total,
     }
-    return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode(
-        "utf-8", "surrogateescape"
-    )
+    return (" ".join(f"{name}={value}" for name, value in fields.items()) + "\n").encode()
 
 
 def _command_name(server: ServerView, client: ClientView) -> str:

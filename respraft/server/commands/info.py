@@ -4,11 +4,13 @@ Clients and their tools parse INFO, so each name has the same meaning as in Redi
 here are left out, except for a few zeros that tools need.
 """
 
+import json
 import os
 import platform
 import resource
 import struct
 import sys
+from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -20,10 +22,12 @@ from respraft.config.memory import resident_bytes
 from respraft.engine.acl import CHANNEL, COMMAND, KEY
 from respraft.engine.definition import LOADING, STALE, command
 from respraft.engine.long_commands import OUTCOMES, READ, WRITE
+from respraft.logs import printable
+from respraft.resp.quoting import info_value, info_word
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.clients.auth import AUTH
 from respraft.server.commands import replication, sentinel
-from respraft.server.commands.settings import percentiles
+from respraft.server.commands.settings import percentiles, tcp_address
 from respraft.server.commands.views import ClientView, ServerView
 from respraft.server.stats.memory import peak_bytes
 from respraft.server.stats.status import MemberStatus, NodeState
@@ -53,12 +57,12 @@ def info(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
             _section(title, fields(server))
             for title, fields in sections
             if (details if title in _DETAILS else everything) or title.lower().encode("ascii") in wanted
-        ).encode("utf-8", "surrogateescape"),  # Scripts choose the codes of their errors.
+        ).encode(),
     )
 
 
 def _section(title: str, fields: Fields) -> str:
-    return f"# {title}\r\n" + "".join(f"{name}:{value}\r\n" for name, value in fields.items())
+    return f"# {title}\r\n" + "".join(printable(f"{name}:{value}") + "\r\n" for name, value in fields.items())
 
 
 def _server(server: ServerView) -> Fields:
@@ -78,7 +82,7 @@ def _server(server: ServerView) -> Fields:
         "multiplexing_api": "epoll",
         "process_id": os.getpid(),
         "run_id": server.stats.run_id,
-        "tcp_port": parse_address(server.config.client.listen)[1],
+        "tcp_port": tcp_address(server.config)[1],
         "server_time_usec": server.stats.wall_ms() * 1000,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // _DAY_SECONDS,
@@ -339,8 +343,8 @@ def _keyspace(server: ServerView) -> Fields:
 
 def _command_stats(server: ServerView) -> Fields:
     return {
-        f"cmdstat_{name}": f"calls={usage.calls + usage.untimed},usec={int(usage.took_us)},usec_per_call="
-        f"{usage.took_us / (usage.calls or 1):.2f},"
+        f"cmdstat_{info_word(name)}": f"calls={usage.calls + usage.untimed},usec={int(usage.took_us)},"
+        f"usec_per_call={usage.took_us / (usage.calls or 1):.2f},"
         f"rejected_calls={usage.rejected},failed_calls={usage.failed}"
         for name, usage in server.stats.meter.usage().items()
     }
@@ -349,7 +353,7 @@ def _command_stats(server: ServerView) -> Fields:
 def _latency_stats(server: ServerView) -> Fields:
     shown = percentiles(server.config) if server.config.client.latency_tracking else []
     return {
-        f"latency_percentiles_usec_{name}": ",".join(
+        f"latency_percentiles_usec_{info_word(name)}": ",".join(
             [f"p{percent}={usage.percentile_us(float(percent))}" for percent in shown]
         )
         for name, usage in server.stats.meter.usage().items()
@@ -358,7 +362,10 @@ def _latency_stats(server: ServerView) -> Fields:
 
 
 def _error_stats(server: ServerView) -> Fields:
-    return {f"errorstat_{code}": f"count={count}" for code, count in server.stats.errors.by_code().items()}
+    counts: Counter[str] = Counter()
+    for code, count in server.stats.errors.by_code().items():  # Scripts choose the codes of their errors.
+        counts[info_word(code)] += count
+    return {f"errorstat_{code}": f"count={count}" for code, count in counts.items()}
 
 
 def _raft(server: ServerView) -> Fields:
@@ -416,7 +423,11 @@ def _raft(server: ServerView) -> Fields:
 
 def _reports(server: ServerView) -> Fields:
     """Return what `respraft status` judges, as JSON. Only who names this section gets it."""
-    return {f"report_{node.id}": msgspec.json.encode(node).decode() for node in server.stats.reports()}
+    return {
+        # Only ASCII, because the escapes of `printable` are not those of JSON.
+        f"report_{node.id}": json.dumps(msgspec.to_builtins(node), separators=(",", ":"))
+        for node in server.stats.reports()
+    }
 
 
 def _raft_member(member: MemberStatus) -> str:
@@ -424,7 +435,7 @@ def _raft_member(member: MemberStatus) -> str:
     since = -1 if member.last_conn_secs is None else member.last_conn_secs
     return (
         f"id={member.id},state={'connected' if member.connected else 'disconnected'},"
-        f"voting={_yes_or_no(member.voter)},addr={host},port={port},"
+        f"voting={_yes_or_no(member.voter)},addr={info_value(host)},port={port},"
         f"last_conn_secs={since},conn_errors={member.conn_errors},conn_oks={member.conn_oks}"
     )
 

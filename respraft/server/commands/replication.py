@@ -21,6 +21,7 @@ from respraft.engine.definition import (
 from respraft.engine.numbers import parse_int64
 from respraft.raft.ready import Role
 from respraft.resp.errors import ReplyError
+from respraft.resp.quoting import info_value
 from respraft.resp.replies import OK, Reply
 from respraft.server.commands.sentinel import names_of
 from respraft.server.commands.views import ClientView, ServerView
@@ -63,7 +64,7 @@ def info_fields(server: ServerView) -> dict[str, str | int]:
         host, port = _master_of(status)
         return {
             "role": "slave",
-            "master_host": host,
+            "master_host": info_value(host),
             "master_port": port,
             "master_link_status": "up" if status.leader_addr else "down",
             "master_last_io_seconds_ago": 0 if status.leader_addr else -1,
@@ -76,7 +77,7 @@ def info_fields(server: ServerView) -> dict[str, str | int]:
             "connected_slaves": 0,
         }
     replicas = {
-        f"slave{place}": f"ip={host},port={port},state=online,offset={offset},lag=0"
+        f"slave{place}": f"ip={info_value(host)},port={port},state=online,offset={offset},lag=0"
         for place, (host, port, offset) in enumerate(_replicas_of(status))
     }
     return {"role": "master", "connected_slaves": len(replicas), **replicas}

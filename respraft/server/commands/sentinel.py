@@ -18,6 +18,7 @@ from respraft.engine.definition import ADMIN, LOADING, STALE, Args, Definition, 
 from respraft.engine.documentation import argument, help_reply, own_command
 from respraft.engine.effects import MESSAGE
 from respraft.resp.errors import ReplyError, unknown_command
+from respraft.resp.quoting import info_value
 from respraft.resp.replies import NULL_ARRAY, Reply, SimpleString
 from respraft.server.commands.cluster import host_and_port, node_name, with_certain_leader
 from respraft.server.commands.views import ClientView, ServerView
@@ -170,7 +171,7 @@ def info_fields(server: ServerView) -> dict[str, str | int]:
     """Return the section `sentinel` of INFO."""
     status = server.stats.raft_status()
     names = names_of(status) if status.leader_addr else []
-    members = len(status.members)
+    members, address = len(status.members), info_value(status.leader_addr or "")
     return {
         "sentinel_masters": len(names),
         "sentinel_tilt": 0,
@@ -179,7 +180,7 @@ def info_fields(server: ServerView) -> dict[str, str | int]:
         "sentinel_scripts_queue_length": 0,
         "sentinel_simulate_failure_flags": 0,
         **{
-            f"master{place}": f"name={name.decode()},status=ok,address={status.leader_addr},"
+            f"master{place}": f"name={name.decode()},status=ok,address={address},"
             f"slaves={members - 1},sentinels={members}"
             for place, name in enumerate(names)
         },

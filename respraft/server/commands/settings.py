@@ -19,6 +19,7 @@ from respraft.commands.internal import INT32_MAX, Limits, parse_setting, refused
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
 from respraft.config.loader import parse
 from respraft.config.open_files import shares
+from respraft.config.schema import socket_mode
 from respraft.keyspace.record import DATABASES
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.keyspace_notifications import normal_form
@@ -66,11 +67,16 @@ def _always(value: str | int, reason: str) -> Setting:
 
 def _immutable(value: str | int) -> Setting:
     """Describe a setting that Redis cannot change either, not even to its present value."""
+    return Setting(lambda _config: value, _never)
 
-    def change(name: str, _value: bytes, _config: Config) -> NoReturn:
-        raise refused(name, "can't set immutable config")
 
-    return Setting(lambda _config: value, change)
+def _never(name: str, _value: bytes, _config: Config) -> NoReturn:
+    raise refused(name, "can't set immutable config")
+
+
+def tcp_address(config: Config) -> tuple[str, int]:
+    """Return host and port for clients. The port is 0 if a node of the library has only a Unix socket."""
+    return parse_address(config.client.listen) if config.client.listen else ("", 0)
 
 
 def _client_number(key: str, limits: Limits) -> Setting:
@@ -168,7 +174,7 @@ SETTINGS: Final = {
     "acllog-max-len": _client_number("acl_log_max", Limits(0, 100_000)),
     "appendfsync": _always("always", _DURABLE),
     "appendonly": _always("yes", _DURABLE),
-    "bind": _fixed(lambda config: parse_address(config.client.listen)[0]),
+    "bind": _fixed(lambda config: tcp_address(config)[0]),
     "busy-reply-threshold": _BUSY_REPLY,
     "client-output-buffer-limit": Setting(_show_output_limits, _change_output_limits, _SUBSCRIBER_KEYS),
     "client-query-buffer-limit": _fixed(lambda config: config.client.query_buffer_bytes_max),
@@ -201,7 +207,7 @@ SETTINGS: Final = {
         _change_notifications,
         ("notify_keyspace_events",),
     ),
-    "port": _fixed(lambda config: parse_address(config.client.listen)[1]),
+    "port": _fixed(lambda config: tcp_address(config)[1]),
     "protected-mode": _fixed(lambda config: "no" if config.client.trust_network else "yes"),
     "proto-max-bulk-len": _fixed(lambda config: config.client.bulk_bytes_max),
     "replicaof": _immutable(""),
@@ -213,6 +219,8 @@ SETTINGS: Final = {
     "slaveof": _immutable(""),
     "timeout": _client_number("idle_timeout_s", Limits(0, INT32_MAX)),
     "tracking-table-max-keys": _client_number("tracking_keys_max", Limits(0, 1 << 40)),
+    "unixsocket": Setting(lambda config: config.client.unixsocket, _never),
+    "unixsocketperm": Setting(lambda config: f"{socket_mode(config.client.unixsocketperm):o}", _never),
 }
 """The settings by name, sorted. Those that have no meaning here are missing."""
 

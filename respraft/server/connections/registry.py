@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from respraft.config.open_files import REFUSED_MAX
+from respraft.net.unix_socket import path_in
 from respraft.node.replies import give
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer
@@ -113,7 +114,7 @@ class ConnectionRegistry:
             self._close(next(iter(self._unauthenticated.values())))
         self.by_id[client.id] = client
         host = host_of(client.address)
-        if server.gate.holds(host):
+        if server.gate.holds("localhost" if path_in(client.address) else host):
             self._unauthenticated[client.id] = client
             client.hold()
             if server.gate.complaint:

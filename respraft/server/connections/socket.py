@@ -18,6 +18,7 @@ import asyncio
 from collections import deque
 from typing import cast
 
+from respraft.net.unix_socket import client_address
 from respraft.resp.replies import RESP2, encode
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.gate import address_text, host_of
@@ -117,8 +118,12 @@ class ClientSocket(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Accept the connection, or refuse it with an error if there are too many."""
         self._transport = cast(asyncio.Transport, transport)
-        self.address = address_text(transport.get_extra_info("peername"))
-        self.local_address = address_text(transport.get_extra_info("sockname"))
+        own: object = transport.get_extra_info("sockname")
+        if isinstance(own, str):
+            self.address = self.local_address = client_address(own)
+        else:
+            self.address = address_text(transport.get_extra_info("peername"))
+            self.local_address = address_text(own)
         if not self._registry.connected(self):
             self._transport.write(b"-ERR max number of clients reached\r\n")
             self._transport.close()

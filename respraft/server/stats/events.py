@@ -13,6 +13,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
+from respraft.logs import printable
 from respraft.raft.message import Count, TimeMs
 
 EVENTS_MAX: Final = 100
@@ -72,7 +73,7 @@ class EventLog(logging.Handler):
         if source in _LEFT_OUT:
             return
         try:
-            text = record.getMessage()[:TEXT_CHARACTERS_MAX]
+            text = printable(record.getMessage()[:TEXT_CHARACTERS_MAX])[:TEXT_CHARACTERS_MAX]
         except Exception:
             self.handleError(record)
             return

@@ -11,6 +11,7 @@ from typing import Final, Protocol
 
 from respraft.engine.definition import ADMIN, Args, Definition
 from respraft.engine.table import CommandTable
+from respraft.net.unix_socket import path_in
 from respraft.resp.quoting import quote
 from respraft.server.runtime.output_limits import OutputLimits, Subscriber
 
@@ -81,7 +82,8 @@ class Monitors:
 
     def show(self, source: Source, commands: Iterable[Args]) -> None:
         """Show commands of a connection."""
-        self._show(source.database, source.address, commands)
+        path = path_in(source.address)
+        self._show(source.database, f"unix:{path}" if path else source.address, commands)
 
     def show_script(self, database: int, args: Args) -> None:
         """Show a command that a script calls."""

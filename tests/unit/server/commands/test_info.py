@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP3, Verbatim
 from respraft.server.stats.status import Counters, NodeState
 from tests.unit.server.commands.fakes import STATUS, FakeServer
@@ -216,3 +217,14 @@ def test_a_node_without_a_cluster() -> None:
     fields = sections_of(server.run(b"INFO raft"))["Raft"]
     assert (fields["raft_state"], fields["raft_is_voting"]) == ("uninitialized", "no")
     assert (fields["raft_num_nodes"], fields["raft_leader_id"]) == ("0", "0")
+
+
+def test_the_error_code_of_a_script_cannot_forge_a_field() -> None:
+    server = FakeServer()
+    for code in ("A:b", "A#b", "x=1,y", "\x1b[0m\u2028\udcff"):
+        server.stats.errors.count([ReplyError(code, "text")], b"-")
+    assert sections_of(server.run(b"INFO errorstats"))["Errorstats"] == {
+        "errorstat_A_b": "count=2",
+        "errorstat_x_1_y": "count=1",
+        r"errorstat_\x1b[0m\u2028\xff": "count=1",
+    }

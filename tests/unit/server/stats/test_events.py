@@ -112,3 +112,11 @@ def test_the_command_names_the_possible_counts(words: bytes) -> None:
 
 def test_the_command_refuses_unknown_arguments() -> None:
     assert FakeServer().wire(b"RAFT.EVENTS 5 XML") == b"-ERR syntax error\r\n"
+
+
+def test_an_event_is_one_printable_line() -> None:
+    log = Log()
+    log.write("user a\n\x1b[2J\udcff")
+    log.write("\0" * TEXT_CHARACTERS_MAX)
+    assert log.texts[0] == r"user a\n\x1b[2J\xff"
+    assert len(log.texts[1]) == TEXT_CHARACTERS_MAX
