@@ -405,6 +405,7 @@ class ConsensusNode(Generic[M]):
             rng=random.Random(secrets.randbits(64)),
             snapshots=self.states,
             secret=self.config.cluster.secret.encode() or None,
+            secret_optional=self.config.cluster.secret_optional,
             certificates=self.certificates,
         )
 

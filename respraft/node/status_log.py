@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from respraft.config import Config
+from respraft.node.preflight import SECRET_OPTIONAL
 from respraft.peer.interface import Introduction
 from respraft.raft.configuration import Configuration
 from respraft.raft.message import NOBODY, NodeId, Term
@@ -18,6 +19,9 @@ from respraft.replica.status import ReplicaStatus
 
 REMIND_S: Final = 60.0
 """Time between two log lines about the same lasting problem."""
+
+SECRET_REMIND_S: Final = 600.0
+"""Time between two warnings that the cluster secret is optional. The first one comes at the start."""
 
 _log: Final = logging.getLogger("respraft.raft")
 
@@ -39,6 +43,7 @@ class StatusLog:
         self._problem_logged_at: float | None = None
         self._members: Configuration | None = None
         self._stall = ""
+        self._secret_warned_at = clock()
         self._level = 0  # The feature level; 0: not known yet.
         self._different: set[NodeId] = set()  # Peers with other floating point functions.
 
@@ -53,6 +58,7 @@ class StatusLog:
         raft = status.raft
         self._log_members(status.applied_configuration)
         self._log_stall(status.stall)
+        self._remind_of_secret(now)
         if status.level != self._level:
             if self._level:
                 _log.info("all members support feature level %d, and the cluster uses it now", status.level)
@@ -90,6 +96,12 @@ class StatusLog:
             "nodes",
             peer.node_id,
         )
+
+    def _remind_of_secret(self, now: float) -> None:
+        cluster = self._config.cluster
+        if cluster.secret and cluster.secret_optional and now - self._secret_warned_at >= SECRET_REMIND_S:
+            self._secret_warned_at = now
+            _log.warning("%s", SECRET_OPTIONAL)
 
     def _log_stall(self, stall: str) -> None:
         before, self._stall = self._stall, stall

@@ -32,6 +32,10 @@ the old one and the new one. They send a digest for each, and one common secret 
 the handshake only. Without TLS, later messages are neither encrypted nor signed, so the secret does not stop
 an attacker who can change network traffic.
 
+**An optional secret** (`cluster.secret_optional`) lets a node talk to nodes with the secret and to nodes with
+none. As a dialer, it sends its digest as `Proof.offer`, which an acceptor without a secret ignores. If the
+other side shows no digest, it goes on like a node without a secret. A wrong digest is still refused.
+
 **Refusals.** Each side checks the secret, then the cluster id, then the node id, and then asks its
 `Gatekeeper`. The side that refuses logs the reason. It sends the reason only to a *trusted* peer: one that
 has proved the secret or, in a cluster without a secret, one that knows the origin of this cluster
@@ -90,6 +94,7 @@ _REFUSER: Final = b"respraft peer refuser\0"
 _DIGEST_BYTES: Final = 32
 
 _SAME_SECRET: Final = "Set cluster.secret to the same text on every node"
+_STEPS: Final = 'For a running cluster, see "Add or remove the cluster secret" in docs/security.md'
 _TEXT_OF_CODE: Final = {
     WRONG_SECRET: f"the cluster secrets differ. {_SAME_SECRET}",
     WRONG_VERSION: "it uses another version of the peer protocol. Run the same release on all nodes",
@@ -118,10 +123,11 @@ class Challenge(msgspec.Struct, tag=2, array_like=True, frozen=True):
     nonce: bytes
 
 
-class Proof(msgspec.Struct, tag=3, array_like=True, frozen=True):
+class Proof(msgspec.Struct, tag=3, array_like=True, frozen=True, omit_defaults=True):
     """Dialer to acceptor: proves that the dialer has the secret."""
 
-    digest: bytes  # b"" without a secret.
+    digest: bytes  # b"" without a secret, or if it is optional.
+    offer: bytes = b""  # The digest of an optional secret. Releases before 0.3.0 ignore it.
 
 
 class Welcome(msgspec.Struct, tag=4, array_like=True, frozen=True):
@@ -175,6 +181,7 @@ class Handshake:
         check: Callable[[Introduction], Objection | None],
         nonce: bytes,
         secret: bytes | None,
+        secret_optional: bool = False,
     ) -> None:
         """Create this side of one handshake.
 
@@ -183,6 +190,7 @@ class Handshake:
             check: `Gatekeeper.check`. Called after all other checks.
             nonce: NONCE_BYTES random bytes, for this handshake only.
             secret: The cluster secret; None if the cluster has none. Each line is a secret.
+            secret_optional: Whether to accept a peer that has no secret.
         """
         assert len(nonce) == NONCE_BYTES
         assert secret is None or secret, "an empty secret protects nothing"
@@ -196,6 +204,9 @@ class Handshake:
         """What the connection is for."""
         self.own = own
         """What this side tells about itself."""
+        self.secret_waived = False
+        """This node has a secret, and goes on without it because the peer has none."""
+        self._secret_optional = secret_optional
         self._check = check
         self._nonce = nonce
         self._secrets = secret.split(b"\n") if secret else []
@@ -261,14 +272,20 @@ class Handshake:
         text = role + b"".join(messages)
         return b"".join([hmac.digest(secret, text, "sha256") for secret in self._secrets])
 
+    def _waive_secret_without(self, digest: bytes) -> None:
+        """Go on like a node without a secret if the peer has sent no digest, and needs none."""
+        if self._secret_optional and self._secrets and not digest:
+            self._secrets, self.secret_waived = [], True
+
     def _secret_text(self, peer: NodeId, digest: bytes, expected: bytes) -> str | None:
         if _agree(digest, expected):
             return None
+        own = self.own.node_id
         if not self._secrets:
-            own = self.own.node_id
-            return f"node {peer} has a cluster secret, but node {own} has none. {_SAME_SECRET}"
-        wrong = "another cluster secret than" if digest else "no cluster secret, unlike"
-        return f"node {peer} has {wrong} node {self.own.node_id}. {_SAME_SECRET}"
+            return f"node {peer} has a cluster secret, but node {own} has none. {_SAME_SECRET}. {_STEPS}"
+        if not digest:
+            return f"node {peer} has no cluster secret, unlike node {own}. {_SAME_SECRET}. {_STEPS}"
+        return f"node {peer} has another cluster secret than node {own}. {_SAME_SECRET}"
 
 
 class Dialing(Handshake):
@@ -282,10 +299,11 @@ class Dialing(Handshake):
         check: Callable[[Introduction], Objection | None],
         nonce: bytes,
         secret: bytes | None,
+        secret_optional: bool = False,
         purpose: int = FOR_MESSAGES,
     ) -> None:
         """Expect to reach node `to`. For the other arguments see `Handshake`."""
-        super().__init__(own=own, check=check, nonce=nonce, secret=secret)
+        super().__init__(own=own, check=check, nonce=nonce, secret=secret, secret_optional=secret_optional)
         self.purpose = purpose
         self._to = to
         self._hello = _CODEC.encode(Hello(introduction=own, to=to, nonce=nonce, purpose=purpose))
@@ -311,13 +329,15 @@ class Dialing(Handshake):
             return b""
         if isinstance(message, Challenge) and not self._challenge:
             self._challenge = body
-            return _frame(Proof(self._digest(_DIALER, self._hello, body)))
+            digest = self._digest(_DIALER, self._hello, body)
+            return _frame(Proof(b"", offer=digest) if self._secret_optional else Proof(digest))
         if isinstance(message, Welcome) and self._challenge:
             return self._on_welcome(message)
         raise PeerProtocolError(f"unexpected {type(message).__name__}")
 
     def _on_refused(self, refused: Refused) -> Refusal:
         """Use the text if the acceptor has proved the secret. Otherwise use only the error code."""
+        self._waive_secret_without(refused.digest)
         expected = self._digest(_REFUSER, self._hello, self._challenge, _said_in(refused))
         if _agree(refused.digest, expected):
             return _refusal_of(refused)
@@ -327,6 +347,7 @@ class Dialing(Handshake):
     def _on_welcome(self, welcome: Welcome) -> bytes:
         peer = _INTRODUCTION.decode(welcome.introduction)
         _check_address(peer)
+        self._waive_secret_without(welcome.digest)
         expected = self._digest(_ACCEPTOR, self._hello, self._challenge, bytes(welcome.introduction))
         if text := self._secret_text(peer.node_id, welcome.digest, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
@@ -355,6 +376,7 @@ class Accepting(Handshake):
         check: Callable[[Introduction], Objection | None],
         nonce: bytes,
         secret: bytes | None,
+        secret_optional: bool = False,
     ) -> None:
         """Wait for a dialer.
 
@@ -363,7 +385,9 @@ class Accepting(Handshake):
                 arrived, because the node may have written its first log entry by then.
             check: See `Handshake`, as for the other arguments.
         """
-        super().__init__(own=introduce(), check=check, nonce=nonce, secret=secret)
+        super().__init__(
+            own=introduce(), check=check, nonce=nonce, secret=secret, secret_optional=secret_optional
+        )
         self._introduce = introduce
         self._hello = b""
         self._claimed: Hello | None = None  # What the dialer says, not proved yet.
@@ -401,8 +425,10 @@ class Accepting(Handshake):
     def _on_proof(self, proof: Proof, hello: Hello) -> bytes:
         peer = hello.introduction
         self.own = self._introduce()
+        given = proof.digest or (proof.offer if self._secrets else b"")
+        self._waive_secret_without(given)
         expected = self._digest(_DIALER, self._hello, self._challenge)
-        if text := self._secret_text(peer.node_id, proof.digest, expected):
+        if text := self._secret_text(peer.node_id, given, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
         if text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)

@@ -85,6 +85,7 @@ class PeerNetwork(Generic[M]):
         rng: random.Random,
         snapshots: SnapshotOwner | None = None,
         secret: bytes | None = None,
+        secret_optional: bool = False,
         certificates: Certificates | None = None,
     ) -> None:
         """Create a network without peers.
@@ -98,6 +99,7 @@ class PeerNetwork(Generic[M]):
             rng: For the pauses between attempts. Never used for secrets.
             snapshots: Gets snapshots from peers; None: this node accepts no snapshots.
             secret: The cluster secret; None if the cluster has none.
+            secret_optional: Whether to accept peers that have no secret.
             certificates: Needed if `config.tls` is not OFF.
         """
         self._certificates = certificates
@@ -110,6 +112,7 @@ class PeerNetwork(Generic[M]):
         self._rng = rng
         self.secret = secret
         """For new connections."""
+        self._secret_optional = secret_optional
         self._limited_log = LimitedLog(lambda: asyncio.get_running_loop().time())
         self._snapshots = (
             SnapshotNetwork(
@@ -274,6 +277,11 @@ class PeerNetwork(Generic[M]):
         assert link.peer is not None
         node_id = link.peer.node_id
         del self._unknown_peers[link]
+        if link.handshake.secret_waived:
+            self._limited_log.warn(
+                f"accepted node {node_id} at {link.remote} without the cluster secret, because "
+                "cluster.secret_optional is true"
+            )
         if link.purpose == FOR_SNAPSHOT:
             self._serve_snapshot(link)
             return
@@ -368,6 +376,7 @@ class PeerNetwork(Generic[M]):
             check=self._gatekeeper.check,
             nonce=secrets.token_bytes(NONCE_BYTES),
             secret=self.secret,
+            secret_optional=self._secret_optional,
             purpose=purpose,
         )
 
@@ -383,6 +392,7 @@ class PeerNetwork(Generic[M]):
             check=self._gatekeeper.check,
             nonce=secrets.token_bytes(NONCE_BYTES),
             secret=self.secret,
+            secret_optional=self._secret_optional,
         )
         link = ReceivingLink(
             handshake=handshake,

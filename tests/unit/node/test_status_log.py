@@ -2,12 +2,13 @@
 
 import logging
 from collections.abc import Callable
+from dataclasses import replace
 
 import msgspec
 import pytest
 
 from respraft.config import ClusterConfig
-from respraft.node.status_log import REMIND_S, StatusLog
+from respraft.node.status_log import REMIND_S, SECRET_REMIND_S, StatusLog
 from respraft.raft.configuration import Member
 from respraft.replica.status import ReplicaStatus
 from tests.unit.peer.support import introduction
@@ -146,3 +147,16 @@ def test_a_peer_with_other_floating_point_functions_is_logged_once(logged: Calla
     status_log.compare_arithmetic(7, introduction(3, arithmetic=8))
     [line] = logged()
     assert line.startswith("math.sin or other functions return a different last digit on node 3")
+
+
+def test_an_optional_secret_is_warned_of_again_and_again(logged: Callable[[], list[str]]) -> None:
+    cluster = Cluster()
+    node_id = cluster.leader().id
+    config = cluster.config(node_id)
+    config = replace(config, cluster=replace(config.cluster, secret="s" * 16, secret_optional=True))
+    times = [0.0]
+    status_log = StatusLog(config, clock=lambda: times[-1])
+    for now in (1, SECRET_REMIND_S, SECRET_REMIND_S + 1, 2 * SECRET_REMIND_S):
+        times.append(now)
+        status_log.log_changes(status_of(cluster, node_id), [1, 2, 3])
+    assert sum("cluster.secret_optional" in line for line in logged()) == 2

@@ -133,6 +133,7 @@ class Nodes:
         *,
         config: PeerConfig | None = None,
         secret: bytes | None = SECRET,
+        secret_optional: bool = False,
         cluster_id: str = "test",
         incarnation: int | None = None,
         listen: str = "127.0.0.1:0",
@@ -154,6 +155,7 @@ class Nodes:
             rng=random.Random(node_id),
             snapshots=snapshots,
             secret=secret,
+            secret_optional=secret_optional,
             certificates=certificates,
         )
         await network.start(listen)

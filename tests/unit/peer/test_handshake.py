@@ -391,3 +391,32 @@ def test_one_common_secret_is_enough(dialer: bytes, acceptor: bytes, agree: bool
     while data:
         data = one.feed(two.feed(data))
     assert (one.peer is not None, two.peer is not None) == (agree, agree)
+
+
+SECRETS: Final[dict[str, dict[str, Any]]] = {
+    "none": {"secret": None},
+    "optional": {"secret": SECRET, "secret_optional": True},
+    "required": {"secret": SECRET},
+    "other": {"secret": b"another secret", "secret_optional": True},
+}
+
+
+@pytest.mark.parametrize("one", SECRETS)
+@pytest.mark.parametrize("two", SECRETS)
+@pytest.mark.parametrize("check", [welcome_all, objecting("gone", removed=True)], ids=["member", "removed"])
+def test_an_optional_secret_admits_the_same_secret_and_none(
+    one: str, two: str, check: Callable[[Introduction], Objection | None]
+) -> None:
+    dialer = Dialing(own=introduction(1, origin=7), to=2, check=welcome_all, nonce=b"d" * 32, **SECRETS[one])
+    acceptor = Accepting(
+        introduce=lambda: introduction(2, origin=7), check=check, nonce=b"a" * 32, **SECRETS[two]
+    )
+    talk(dialer, acceptor)
+    codes = [side.refusal and side.refusal.code for side in (dialer, acceptor)]
+    if {one, two} in ({"none", "required"}, {"other", "required"}, {"other", "optional"}):
+        assert codes == [WRONG_SECRET] * 2
+    elif check is welcome_all:
+        assert (dialer.peer, acceptor.peer) == (acceptor.own, dialer.own)
+        assert (dialer.secret_waived, acceptor.secret_waived) == (one != two == "none", two != one == "none")
+    else:
+        assert codes == [REMOVED] * 2

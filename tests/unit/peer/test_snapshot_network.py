@@ -321,3 +321,21 @@ async def dialled(nodes: Nodes) -> SnapshotLink:
     while link.peer is None:
         assert await link.wait(PATIENCE_S)
     return link
+
+
+@pytest.mark.parametrize("optional", [True, False])
+@pytest.mark.parametrize("has_secret", [1, 2], ids=["sender", "receiver"])
+def test_a_node_without_the_secret_takes_part_only_while_it_is_optional(
+    has_secret: int, optional: bool
+) -> None:
+    async def whole(nodes: Nodes) -> None:
+        receiver, source = Receiver(), Source(1000)
+        for node_id in (1, 2):
+            secret = SECRET if node_id == has_secret else None
+            await nodes.start(node_id, secret=secret, secret_optional=optional, snapshots=receiver)
+        nodes.networks[1].set_peers(nodes.addresses())
+        with contextlib.nullcontext() if optional else pytest.raises(SnapshotFailed, match="secret"):
+            await nodes.networks[1].send_snapshot(2, source.offer, source.read)
+        assert len(receiver.arrived) == optional
+
+    run_with_nodes(whole)
