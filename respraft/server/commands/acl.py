@@ -211,10 +211,15 @@ def save(server: ServerView, _client: ClientView, _args: Args) -> Reply:
             )
     text = b"".join([_line(user) + b"\n" for user in everybody])
     try:
-        with new_file(path) as file:
+        with new_file(path.resolve()) as file:  # A symbolic link stays one.
             file.write(text)
     except OSError as error:
-        _log.error("ACL SAVE cannot write %s: %s", path, error.strerror)
+        _log.error(
+            "ACL SAVE cannot write %s: %s. The node must be able to create files in this directory. With "
+            "systemd, ReadWritePaths must list it",
+            path,
+            error.strerror,
+        )
         raise ReplyError(
             "ERR",
             "There was an error trying to save the ACLs. Please check the server logs for more information",

@@ -1,0 +1,40 @@
+"""The systemd unit starts a node again whose address comes late, and lets it rewrite its files."""
+
+import re
+import shlex
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from respraft.cli import main
+from respraft.exit_codes import EXIT_ADDRESS_MISSING
+from respraft.net.resolver import LookupFailed
+from respraft.node.preflight import AddressMissing, not_usable
+from tests.integration.cluster import REPOSITORY, Cluster
+
+UNIT: Final = (REPOSITORY / "conf/respraft.service").read_text(encoding="utf-8")
+SETTINGS: Final = dict(re.findall(r"^(\w+)=(.*)$", UNIT, re.MULTILINE))
+
+
+@pytest.mark.parametrize("address", ["192.0.2.1:7201", "[fe80::1%missing0]:7201"])
+def test_a_node_without_its_address_is_started_again(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], address: str
+) -> None:
+    node = Cluster(tmp_path, nodes=1, settings={"http": {"listen": address}}).nodes[1]
+    assert main.main(["server", "--config", str(node.directory / "respraft.toml")]) == EXIT_ADDRESS_MISSING
+    assert "This host does not have this address: correct http.listen" in capsys.readouterr().err
+    assert not node.data.exists()
+    assert str(EXIT_ADDRESS_MISSING) not in SETTINGS["RestartPreventExitStatus"].split()
+    assert (SETTINGS["Restart"], SETTINGS["StartLimitIntervalSec"]) == ("on-failure", "0")
+
+
+def test_a_name_may_come_late_too() -> None:
+    assert isinstance(not_usable("peer.listen", "node.test:7101", LookupFailed("unknown")), AddressMissing)
+
+
+def test_the_service_may_create_files_next_to_its_configuration() -> None:
+    directory = str(Path(SETTINGS["ExecStart"].split()[-1]).parent)
+    [step] = [shlex.split(line) for line in re.findall(r"^# +(install -d .*)$", UNIT, re.MULTILINE)]
+    assert (step[-1], step[step.index("-o") + 1]) == (directory, SETTINGS["User"])
+    assert directory in SETTINGS["ReadWritePaths"].split()
