@@ -249,7 +249,9 @@ def _decode_payload(ctx: Context, payload: bytes) -> Value | StreamValue:
         raise ReplyError("ERR", _WRONG_FOOTER) from None
     version = version_of(payload)
     try:
-        return decode_value(data, ctx.spend, ctx.budget.spend_more_bytes, version)
+        return decode_value(
+            data, ctx.spend, ctx.budget.spend_more_bytes, version, takes_wrapped=ctx.compat.redis_7_4
+        )
     except ForeignValue as error:
         raise ReplyError("ERR", f"Bad data format: respraft cannot store this {error}") from None
     except BadValue:

@@ -14,7 +14,7 @@ from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
-from respraft.keyspace.streams import UNKNOWN_COUNT, Stream
+from respraft.keyspace.streams import UNKNOWN_COUNT, Stream, signed_count
 from respraft.resp.errors import no_such_key, wrong_subcommand
 from respraft.resp.replies import Reply
 
@@ -42,7 +42,7 @@ def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
         b"radix-tree-nodes": stream.nodes + 1,
         b"last-generated-id": format_id(stream.last_id),
         b"max-deleted-entry-id": format_id(stream.max_deleted_id),
-        b"entries-added": stream.added,
+        b"entries-added": signed_count(stream.added) if ctx.compat.redis_7_4 else stream.added,
         b"recorded-first-entry-id": format_id(stream.first_id),
     }
     producers = stream.producers()

@@ -41,7 +41,14 @@ default settings, only a node with a long entry has this many bytes."""
 UNKNOWN_COUNT: Final = -1
 """A number of entries that the stream cannot tell."""
 
+_ADDED_MAX: Final = (1 << 64) - 1
+
 _head: Final = struct.Struct(">QQ16s16s16s16sII")
+
+
+def signed_count(count: int) -> int:
+    """Return a count as Redis has it in a signed 64-bit integer. After XSETID, it can wrap around."""
+    return count if count.bit_length() < 64 else (count + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 class Stream(Value):
@@ -63,7 +70,7 @@ class Stream(Value):
         super().__init__(database, collection, value)
         self.length = 0
         self.added = 0
-        """How many entries were ever added. XSETID can change it."""
+        """How many entries were ever added, in 64 bits without a sign. XSETID can change it."""
         self.last_id = LOWEST_ID
         """The highest id that was ever added. XSETID can raise it."""
         self.first_id = LOWEST_ID
@@ -137,7 +144,7 @@ class Stream(Value):
         if not self._fits(self._node):
             self._store_node(spans=spans)
         self.length += 1
-        self.added += 1
+        self.added = 0 if self.added == _ADDED_MAX else self.added + 1
         self.last_id = entry_id
         if self.length == 1:
             self.first_id = entry_id
@@ -328,6 +335,8 @@ class Stream(Value):
             group.entries_read += 1
         elif self.added:
             group.entries_read = self.entries_up_to(entry_id, as_7_4=as_7_4)
+        if as_7_4:
+            group.entries_read = signed_count(group.entries_read)
         group.last_id = entry_id
 
     def lag(self, group: Group, *, as_7_4: bool = False) -> int | None:
@@ -339,7 +348,9 @@ class Stream(Value):
             return self.length
         if read == UNKNOWN_COUNT or self._has_deleted_from(group.last_id):
             read = self.entries_up_to(group.last_id, as_7_4=as_7_4)
-        return None if read == UNKNOWN_COUNT else self.added - read
+        if read == UNKNOWN_COUNT:
+            return None
+        return signed_count(self.added - read) if as_7_4 else self.added - read
 
     def _has_deleted_from(self, low: bytes) -> bool:
         """Tell whether XDEL may have left a gap after an id."""

@@ -247,12 +247,12 @@ def _stream(key: bytes, value: StreamParts, spool: IO[bytes]) -> Iterator[Comman
         group._replace(pending=[each for each in group.pending if each.id not in claimed])
         for group in stream.groups
     ]
-    empty = StreamValue([], 0, _NO_ID, _NO_ID, _NO_ID, 0, groups, stream.producers)
+    removed = max(0, stream.added - stream.length)  # XSETID would refuse a count that has wrapped around.
+    empty = StreamValue([], 0, _NO_ID, _NO_ID, _NO_ID, removed, groups, stream.producers)
     yield _restore(key, 0, encode_stream(empty, keeps_active=True))
     for entry_id, fields in _spooled(spool, nodes):
         yield [b"XADD", key, _id(entry_id), *fields]
-    facts: Command = [b"ENTRIESADDED", stream.added, b"MAXDELETEDID", _id(stream.max_deleted_id)]
-    yield [b"XSETID", key, _id(stream.last_id), *facts]
+    yield [b"XSETID", key, _id(stream.last_id), b"MAXDELETEDID", _id(stream.max_deleted_id)]
     for group in stream.groups:
         yield from _claims(key, group, claimed)
 

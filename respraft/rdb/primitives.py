@@ -55,7 +55,7 @@ class ForeignValue(BadValue):
 class Reader:
     """Reads a value from its beginning. Every method raises BadValue where the bytes end too early."""
 
-    __slots__ = ("_at", "_data", "_spend_bytes", "spend")
+    __slots__ = ("_at", "_data", "_spend_bytes", "spend", "takes_wrapped")
 
     def __init__(self, data: bytes, spend: Spend, spend_bytes: Spend | None = None) -> None:
         """Begin to read. `spend_bytes` gets the length of each string before it is decompressed."""
@@ -63,6 +63,8 @@ class Reader:
         self._data = data
         self._at = 0
         self.spend = spend
+        self.takes_wrapped = True
+        """Whether the counters of a stream may have passed 2^63-1."""
 
     @property
     def left(self) -> int:

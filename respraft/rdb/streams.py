@@ -191,7 +191,9 @@ def decode_rest(reader: Reader, form: int, entries: int) -> StreamValue:
     max_deleted_id, added = _LOWEST_ID, length
     if form != FORM_BEFORE_7:
         _decode_id(reader)  # The id of the first entry.
-        max_deleted_id, added = _decode_id(reader), _decode_count(reader)
+        max_deleted_id, added = _decode_id(reader), reader.length()
+        if not reader.takes_wrapped:
+            _not_negative(added)
     groups = [_decode_group(reader, form) for _ in range(reader.count())]
     if len({group.name for group in groups}) != len(groups):
         raise BadValue("a consumer group comes twice")
@@ -313,7 +315,7 @@ def _encode_group(group: GroupValue, form: int) -> Iterator[bytes]:
 def _decode_group(reader: Reader, form: int) -> GroupValue:
     name, last_id = reader.string(), _decode_id(reader)
     entries_read = None if form == FORM_BEFORE_7 else _signed(reader.length())
-    if entries_read is not None and entries_read < UNKNOWN_COUNT:
+    if entries_read is not None and entries_read < UNKNOWN_COUNT and not reader.takes_wrapped:
         raise BadValue("a consumer group has read a negative number of entries")
     deliveries: dict[bytes, tuple[int, int]] = {}
     pending_count = reader.count(_ID_BYTES)

@@ -220,10 +220,16 @@ def encode_score(score: float) -> bytes:
 
 
 def decode_value(
-    data: bytes, spend: Spend, spend_bytes: Spend | None = None, version: int = REDIS_7_0
+    data: bytes,
+    spend: Spend,
+    spend_bytes: Spend | None = None,
+    version: int = REDIS_7_0,
+    *,
+    takes_wrapped: bool = True,
 ) -> Value | StreamValue:
     """Return the value that fills all of the bytes. Raises BadValue, and what the two functions raise."""
     reader = Reader(data, spend, spend_bytes)
+    reader.takes_wrapped = takes_wrapped
     form = form_of(reader.byte(), version)
     if version <= REDIS_7_0 and (form > FORM or form == Form.MODULE):
         raise BadValue(f"the form {form} is unknown")

@@ -51,6 +51,7 @@ FORMAT: Final = {
     "stream_nodes._DELETED _OTHER_NAMES _ID_LENGTH _LONG": "Bits and markers in a stream node.",
     "stream_nodes._NINE": "The code of a digit.",
     "stream_nodes._LISTPACK_BYTES _SMALL_INTEGER_BYTES": "Sizes in the listpack format of Redis.",
+    "streams._ADDED_MAX": "The width of a stored counter.",
     "streams.UNKNOWN_COUNT": "A marker, not a size.",
 }
 """Numbers that cannot vary, each with the reason."""

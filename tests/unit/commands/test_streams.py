@@ -173,3 +173,30 @@ def test_a_consumer_of_level_2_is_active_when_an_entry_becomes_pending_for_it(li
     keyspace(line)
     keyspace.now_ms += 5
     assert consumer_times(keyspace) == {b"old": (5, inactive_ms)}
+
+
+def with_wrapped_counters(level: int) -> Keyspace:
+    """Return a keyspace whose stream has counted more than 2^63-1 entries, at level 2."""
+    keyspace = Keyspace()
+    keyspace.machine.use_level(2)
+    for each in ("XADD s 1-1 a b", f"XSETID s 1-1 ENTRIESADDED {2**63 - 1}", "XADD s 2-1 a b"):
+        keyspace(each)
+    keyspace(f"XGROUP CREATE s g 1-1 ENTRIESREAD {2**63 - 1}")
+    keyspace.machine.use_level(level)
+    return keyspace
+
+
+def test_counters_that_have_wrapped_around_survive_dump_and_restore() -> None:
+    keyspace = with_wrapped_counters(3)
+    keyspace("XREADGROUP GROUP g c STREAMS s >")
+    keyspace.run([b"RESTORE", b"copy", b"0", keyspace("DUMP s")])
+    described = keyspace("XINFO STREAM copy FULL")
+    assert described == keyspace("XINFO STREAM s FULL")
+    assert described[b"entries-added"] == described[b"groups"][0][b"entries-read"] == -(2**63)
+
+
+def test_counters_do_not_wrap_around_at_level_2() -> None:
+    keyspace = with_wrapped_counters(2)
+    assert keyspace("XINFO STREAM s")[b"entries-added"] == 2**63
+    assert keyspace.refusal("XREADGROUP GROUP g c STREAMS s >").startswith("ERR internal error (error)")
+    assert str(keyspace.run([b"RESTORE", b"copy", b"0", keyspace("DUMP s")])) == "ERR Bad data format"
