@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from respraft.engine.context import Context
-from respraft.engine.definition import ADMIN, CALLS, NO_SCRIPT, Args, Function, Kind
-from respraft.engine.documentation import argument, own_command
+from respraft.engine.definition import ADMIN, CALLS, LOADING, NO_SCRIPT, STALE, Args, Function, Kind
+from respraft.engine.documentation import argument, help_reply, own_command
 from respraft.engine.executor import CallingContext
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.imports import LEASE_MS
@@ -21,6 +21,17 @@ from respraft.resp.replies import OK, Reply, SimpleString
 IMPORTS_MAX: Final = 100
 
 _ID: Final = argument("id", "integer")
+
+_HELP: Final = (
+    "BEGIN",
+    "    Begin an import, and return its id.",
+    "END <id>",
+    "    End an import. Its keys expire by their TTLs.",
+    "RENEW <id>",
+    "    Let an import last for another minute.",
+    "RUN <id> <command> [<arg> ...]",
+    "    Run a command for which nothing expires.",
+)
 
 
 def _subcommand(
@@ -71,6 +82,12 @@ def end(ctx: Context, args: Args) -> SimpleString:
     """End an import. Its keys expire by their TTLs."""
     ctx.imports.end(_running(ctx, args[2]))
     return OK
+
+
+@own_command("RAFT.IMPORT|HELP", complexity="O(1)", arity=2, flags=LOADING | STALE, kind=Kind.READ, level=3)
+def help_(ctx: Context, _args: Args) -> Reply:
+    """Explain the subcommands."""
+    return help_reply("RAFT.IMPORT", _HELP, ctx.compat)
 
 
 def _running(ctx: Context, arg: bytes) -> int:

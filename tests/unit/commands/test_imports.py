@@ -211,3 +211,9 @@ def test_a_node_that_restarts_has_the_state_of_one_that_does_not(seed: int) -> N
     assert nodes[0].machine.digest() == nodes[1].machine.digest()
     nodes[1].wait(LEASE_MS)
     assert not any(expiring for _, expiring in nodes[1].machine.sizes().values())
+
+
+def test_help_explains_each_subcommand() -> None:
+    lines = [line.text for line in Node()("RAFT.IMPORT HELP")[1:]]
+    named = [line.split()[0] for line in lines if not line.startswith(" ")]
+    assert named == ["BEGIN", "END", "RENEW", "RUN", "HELP"]
