@@ -18,12 +18,15 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 
+def new_id() -> str:
+    return f"payments-{uuid.uuid4()}"
+
+
 class Once:
     """Sends each command until there is a reply. The command is executed once."""
 
     def __init__(self, ports: Sequence[int]) -> None:
-        self.client_id = f"payments-{uuid.uuid4()}"  # A new id for each start of the program.
-        self.sequence = 0
+        self.client_id, self.sequence = new_id(), 0
         no_retry = Retry(NoBackoff(), 0)  # `execute` asks another node instead.
         self.nodes = itertools.cycle([redis.Redis(port=port, retry=no_retry) for port in ports])
         self.node: Any = next(self.nodes)
@@ -36,7 +39,12 @@ class Once:
             except (redis.ConnectionError, redis.TimeoutError, redis.exceptions.ClusterDownError):
                 self.node = next(self.nodes)
             except redis.ResponseError as error:
-                if not str(error).startswith(("BUSY", "TIMEOUT")):
+                code = str(error).partition(" ")[0]
+                if code == "GAP":  # The last request failed before its number was recorded.
+                    self.client_id, self.sequence = new_id(), 1
+                elif code in ("BUSY", "NOCLUSTER", "TIMEOUT"):
+                    self.node = next(self.nodes)
+                else:
                     raise  # This is the command's own reply.
             time.sleep(0.1)
 

@@ -71,6 +71,20 @@ def test_raft_once_executes_each_request_once_though_the_leader_is_killed(cluste
         assert other.get("payments") == b"200"
 
 
+def test_the_example_of_raft_once_goes_on_after_errors(cluster: Cluster) -> None:
+    cluster.wait_for_features()
+    client = Once([node.client_port for node in cluster.nodes.values()])
+    client.execute("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    with pytest.raises(redis.ResponseError, match="BUSYGROUP"):
+        client.execute("XGROUP", "CREATE", "s", "g", "0")
+    with cluster.client(cluster.leader()) as operator:
+        operator.config_set("long-command-timeout", 1)
+    with pytest.raises(redis.ResponseError, match="long-command-timeout"):  # Its number is undone with it.
+        client.execute("EVAL", "while true do end", 0)
+    assert [client.execute("INCR", "payments") for _ in range(2)] == [1, 2]
+    assert client.sequence == 2  # Under a new id.
+
+
 @dataclass(slots=True)
 class Ledger:
     """What one client of the test below was told before its node died."""
