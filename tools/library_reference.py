@@ -107,7 +107,8 @@ def _field(module: str, owner: type, name: str, statement: ast.stmt, docstring: 
         return f"`{name}`", "", "", docstring
     kind = re.sub(r"Annotated\[(\w+),.*", r"\1", ast.unparse(statement.annotation))
     comment = source(module).splitlines()[statement.lineno - 1].partition("  # ")[2]
-    default = f"`{ast.unparse(statement.value)}`" if statement.value else ""
+    in_class = isinstance(statement.target, ast.Name)  # What `__init__` assigns is no default.
+    default = f"`{ast.unparse(statement.value)}`" if statement.value and in_class else ""
     if default and dataclasses.is_dataclass(owner):
         value = owner.__dataclass_fields__[name].default
         default = f"`{kind}()`" if value is dataclasses.MISSING else f"`{value!r}`"

@@ -43,10 +43,10 @@ class Context:
     __slots__ = ("_draws", "_seed", "index", "time_ms")
 
     def __init__(self, index: int, time_ms: int, seed: int | None) -> None:
-        self.index = index
+        self.index: int = index
         """For a write, the index of its log entry. Several commands may share an entry. For a read, the index
         of the last applied entry."""
-        self.time_ms = time_ms
+        self.time_ms: int = time_ms
         """The current time in milliseconds since 1970. For a write it is the time of the log, which never
         decreases. For a read it may be later, by the clock of this node."""
         self._seed = seed
