@@ -2,10 +2,10 @@
 
 import pytest
 
-from respraft.migration.commands import TEXT_BYTES_MAX, Command, divided, without_active_times
+from respraft.migration.commands import TEXT_BYTES_MAX, Command, commands_of, divided, without_active_times
 from respraft.rdb.dump import seal
-from respraft.rdb.file_reader import PART_ELEMENTS
-from respraft.rdb.streams import GroupValue, StreamValue, encode_stream
+from respraft.rdb.file_reader import PART_ELEMENTS, Entry, StreamParts
+from respraft.rdb.streams import GroupValue, StreamNode, StreamValue, encode_stream
 from respraft.rdb.values import version_for
 from respraft.resp.errors import ReplyError
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
@@ -60,6 +60,18 @@ def test_an_entry_keeps_its_id_and_its_idempotent_id(idempotent: str, options: s
 )
 def test_options_come_before_the_fields(line: str, expected: str) -> None:
     assert list(divided(line.encode().split())) == [expected.encode().split()]
+
+
+@pytest.mark.parametrize(("added", "shown"), [(1, 1), (7, 7), (2**63, -(2**63))])
+def test_a_large_stream_keeps_its_count_of_added_entries(added: int, shown: int) -> None:
+    entry_id = (5).to_bytes(16, "big")
+    node = StreamNode(entry_id, [b"f"], [(entry_id, [b"f", b"v"])])
+    parts = StreamParts(iter([node]), lambda: StreamValue([], 1, entry_id, entry_id, bytes(16), added, []))
+    keyspace = Keyspace()
+    keyspace.machine.use_level(3)
+    for command in commands_of(Entry(database=0, key=b"k", expire_at=0, value=parts)):
+        assert not isinstance(keyspace.run(as_bytes(command)), ReplyError)
+    assert keyspace("XINFO STREAM k")[b"entries-added"] == shown
 
 
 def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
