@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from respraft.config import SECTIONS
+from respraft.config.printing import example
 from respraft.engine.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
-from tools.config_file import config_file
 from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size
@@ -46,7 +46,7 @@ _VALUE: Final = re.compile(r"\d[\d,]*(?: bytes| [KMG]iB)?<!-- ([\w.]+) -->")
 def generated(path: Path) -> str:
     """Return the text that one of `PATHS` should have."""
     if path == CONFIG_PATH:
-        return config_file()
+        return example()
     if path == MAN_PAGE_PATH:
         return man_page()
     return filled(path.read_text(encoding="utf-8"))

@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from respraft import version
-from respraft.cli import connection_options, main
+from respraft.cli import connection_options, main, settings
+from respraft.config.keys import KEYS
 
 _EXIT_CODE: Final = re.compile(r"^    (\d+) +(\S.*)$", re.MULTILINE)
 
 _ENVIRONMENT: Final = {
+    "RESPRAFT_SECTION_KEY": "A setting of a node. An empty variable counts as unset.",
+    "RESPRAFT_CONFIG": "The configuration file of a node, unless an argument names one.",
     "REDISCLI_AUTH": "The password for the server, unless the address, -a or --password-file has one.",
     "SSL_CERT_FILE": "The certificate authority (CA) that the program trusts without --cacert.",
 }
@@ -39,6 +42,7 @@ def man_page() -> str:
     lines += [".SH CONNECTION OPTIONS", "Each command that has an ADDRESS takes these."]
     for action in _connection_options(commands.choices["status"]):
         lines += _item(_name(action), action.help or "")
+    lines += _settings(commands.choices["server"])
     lines.append(".SH ENVIRONMENT")
     for name, text in _ENVIRONMENT.items():
         lines += _item(f"\\fB{name}\\fR", text)
@@ -51,6 +55,7 @@ def man_page() -> str:
 def _command(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
     shared = _connection_options(parser)
     actions = [action for action in parser._actions if action.dest != "help" and action not in shared]
+    actions = [action for action in actions if action.help != argparse.SUPPRESS]
     if actions and isinstance(actions[0], argparse._SubParsersAction):
         for word, command in actions[0].choices.items():
             yield from _command(f"{name} {word}", command)
@@ -65,6 +70,17 @@ def _command(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
 def _connection_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
     groups = [group for group in parser._action_groups if group.title == connection_options.GROUP]
     return groups[0]._group_actions if groups else []
+
+
+def _settings(server: argparse.ArgumentParser) -> Iterator[str]:
+    hidden = [each for each in server._actions if isinstance(each, settings.Setting)]
+    for action in hidden:
+        action.help = argparse.SUPPRESS
+    settings.describe(server, briefly=False)
+    yield from (".SH SETTINGS", _text(settings.RULE))
+    for name, key in KEYS.items():
+        [action] = [each for each in hidden if each.dest == name and key.flag in each.option_strings]
+        yield from _item(_name(action), server._get_formatter()._expand_help(action))
 
 
 def _usage(action: argparse.Action) -> str:

@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from respraft.config.printing import size_with_unit
+
 _CODE: Final = re.compile(
     r"`[^`]+`|\b(?:[a-z]+\.[a-z_]+|respraft_\w+|RAFT\.[A-Z_]+(?: [A-Z]+)?|SLOWLOG GET)\b"
 )
@@ -28,7 +30,4 @@ def with_code(text: str) -> str:
 
 def size(count: int) -> str:
     """Return a number of bytes in the largest unit that divides it."""
-    for unit, shift in (("GiB", 30), ("MiB", 20), ("KiB", 10)):
-        if count and count % (1 << shift) == 0:
-            return f"{count >> shift} {unit}"
-    return f"{count:,} bytes"
+    return size_with_unit(count) or f"{count:,} bytes"

@@ -37,6 +37,7 @@ from types import FrameType
 from typing import Final
 
 from respraft.config import SECTIONS, Config, ConfigError, loader
+from respraft.config.environment import VARIABLES
 from respraft.config.memory import default_bytes, host_bytes
 
 NODES_MAX: Final = 7
@@ -142,7 +143,7 @@ def config_text(plan: Plan, node_id: int) -> str:
     for section, port in plan.ports(node_id).items():
         given[section] = f'listen = "{HOST}:{port}"'
     text = f"# Node {node_id} of a cluster started with `respraft cluster`. Edits are kept.\n"
-    text += "# Keys after a # have their default value. conf/respraft.toml explains each key.\n"
+    text += "# Keys after a # have their default value. `respraft server --example-config` explains them.\n"
     for section, table in SECTIONS.items():
         text += f"\n[{section}]\n"
         text += given[section] + "\n" if section in given else ""
@@ -200,6 +201,7 @@ class _Cluster:
                     stdout=log,
                     stderr=log,
                     start_new_session=True,
+                    env={name: value for name, value in os.environ.items() if name not in VARIABLES},
                 )
             path.with_name("respraft.pid").write_text(f"{process.pid}\n", encoding="ascii")
             self._nodes.append(_Node(node_id, path.parent, process, offset))

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import shtab
 
+from respraft.cli import settings
 from respraft.cli.parser import file_name
 
 
@@ -16,10 +17,15 @@ def script(parser: argparse.ArgumentParser, shell: str) -> str:
 
 
 def _complete_paths(parser: argparse.ArgumentParser) -> None:
-    """Let shells propose files where the parser expects a path."""
+    """Let shells propose the flags of all settings, and files where the parser expects a path."""
     for action in parser._actions:
         if isinstance(action, argparse._SubParsersAction):
             for command in action.choices.values():
+                settings.describe(command, briefly=True)
                 _complete_paths(command)
-        elif action.type in (Path, file_name) or action.dest in ("socket", "source"):
+        elif (
+            action.type in (Path, file_name)
+            or action.dest in ("socket", "source")
+            or action.metavar in ("FILE", "DIR", "PATH")
+        ):
             action.complete = shtab.FILE  # type: ignore[attr-defined]

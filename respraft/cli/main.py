@@ -23,10 +23,13 @@ from pathlib import Path
 from typing import Final
 
 from respraft import version as build
-from respraft.cli import data, inspection, member_options
+from respraft.cli import data, inspection, member_options, settings
 from respraft.cli.parser import Parser
 from respraft.config import Config, ConfigError, parse_address
-from respraft.config.loader import load
+from respraft.config.keys import KEYS
+from respraft.config.loader import naming_origins
+from respraft.config.memory import fitted, host_bytes, shortage
+from respraft.config.printing import effective, example
 from respraft.config.secrets import others_can_read
 from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.logs import log_to_stderr
@@ -36,6 +39,7 @@ from respraft.node.preflight import (
     check_data_dir,
     check_listeners,
     exposures,
+    foreign_addresses,
 )
 
 DEFAULT_NODES: Final = 3
@@ -47,10 +51,10 @@ _LOG: Final = logging.getLogger("respraft.cli")
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command, and return the exit code of the process."""
-    arguments = make_parser().parse_args(argv)
     try:
+        arguments = _parsed(argv)
         if arguments.command == "server":
-            return _server(arguments.config)
+            return _server(arguments)
         if arguments.command == "repair":
             return _rescue(_repair, arguments, ". The repair is not complete. Run this command again")
         if arguments.command == "recover":
@@ -71,24 +75,25 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_FAILED
 
 
+def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
+    parser = make_parser()
+    arguments, unknown = parser.parse_known_args(argv)
+    if "settings" in arguments:
+        settings.check_arguments(arguments, unknown)
+    elif unknown:
+        return parser.parse_args(argv)
+    return arguments
+
+
 def make_parser() -> argparse.ArgumentParser:
     """Return the parser of the program. The manual page and the shells' completion are made from it."""
     parser: argparse.ArgumentParser = Parser(
         prog="respraft", description="A consensus server that speaks the Redis protocol."
     )
-    version = f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
-    parser.add_argument("--version", action="version", version=version)
+    parser.add_argument("--version", action="version", version=_version())
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    server = commands.add_parser("server", help="run one node", description="Run one node until SIGTERM.")
-    server.add_argument(
-        "--config",
-        type=Path,
-        required=True,
-        metavar="FILE",
-        help="configuration of the node; conf/respraft.toml explains the keys",
-    )
-
+    _add_server_parser(commands)
     cluster = commands.add_parser(
         "cluster",
         help="run a cluster on this host, for tests",
@@ -124,6 +129,34 @@ def make_parser() -> argparse.ArgumentParser:
     return parser
 
 
+def _add_server_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    server = commands.add_parser(
+        "server",
+        help="run one node",
+        usage="%(prog)s [FILE] [flags]",
+        description="Run one node until SIGTERM. Without arguments, it is a cluster of its own, which other "
+        "nodes can join. Every write is durable.",
+        add_help=False,
+        allow_abbrev=False,
+    )
+    settings.add_to_server(server)
+    server.add_argument(
+        "--check",
+        action="store_true",
+        help="check the settings and their files, print them as TOML without secrets, and exit",
+    )
+    server.add_argument(
+        "--example-config", action="store_true", help="print a TOML file that explains every key, and exit"
+    )
+    server.add_argument(
+        "-v", "--version", action="version", version=_version(), help="show the version and exit"
+    )
+
+
+def _version() -> str:
+    return f"respraft {build.VERSION} ({build.kind()}), Python {build.python()}"
+
+
 def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     """Add the commands that work on the data directory of a stopped node."""
     repair = commands.add_parser(
@@ -136,7 +169,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
     repair.add_argument(
         "--rejoin", action="store_true", required=True, help="required: the only kind of repair"
     )
-    repair.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    settings.add_to_tool(repair)
     repair.add_argument(
         "--contact",
         action="append",
@@ -154,7 +187,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         description="Make a stopped node the only member of a new cluster with its data. Writes may be lost. "
         "The command says which, and asks first.",
     )
-    recover.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    settings.add_to_tool(recover)
     recover.add_argument("--yes", action="store_true", help="do not ask")
     skip = commands.add_parser(
         "skip",
@@ -163,7 +196,7 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
         "you start any of them. The last line in the log of a node names index and term. The command lists "
         "what it drops, and asks first.",
     )
-    skip.add_argument("--config", type=Path, required=True, metavar="FILE", help="the node's TOML file")
+    settings.add_to_tool(skip)
     skip.add_argument("--index", type=int, required=True, metavar="N", help="the index of the entry")
     skip.add_argument("--term", type=int, required=True, metavar="N", help="the term of the entry")
     skip.add_argument("--yes", action="store_true", help="do not ask")
@@ -176,12 +209,18 @@ def _completion(shell: str) -> int:
     return 0
 
 
-def _rescue(command: Callable[[argparse.Namespace], int], arguments: argparse.Namespace, advice: str) -> int:
+def _rescue(
+    command: Callable[[Config, argparse.Namespace], int], arguments: argparse.Namespace, advice: str
+) -> int:
     """Run a subcommand on the data directory of a stopped node. `advice` follows the text of a disk error."""
     from respraft.storage.interface import StartRefused, StorageFailed
 
+    config = settings.configuration(arguments)
+    for warning in config.warnings:
+        print(f"respraft: warning: {warning}", file=sys.stderr)
     try:
-        return command(arguments)
+        with naming_origins(config.origins, None):
+            return command(config, arguments)
     except StartRefused as error:
         print(f"respraft: {error}", file=sys.stderr)
         return EXIT_WRONG
@@ -190,10 +229,9 @@ def _rescue(command: Callable[[argparse.Namespace], int], arguments: argparse.Na
         return EXIT_STORAGE_FAILED
 
 
-def _repair(arguments: argparse.Namespace) -> int:
+def _repair(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.repair import rejoin
 
-    config = load(arguments.config)
     for contact in arguments.contacts:
         parse_address(contact)
     check_data_dir(config)
@@ -201,10 +239,9 @@ def _repair(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _recover(arguments: argparse.Namespace) -> int:
+def _recover(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.recover import look, recover
 
-    config = load(arguments.config)
     check_data_dir(config)
     survivor = look(config)
     print(survivor.report())
@@ -214,10 +251,9 @@ def _recover(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _skip(arguments: argparse.Namespace) -> int:
+def _skip(config: Config, arguments: argparse.Namespace) -> int:
     from respraft.cli.skip import look, skip
 
-    config = load(arguments.config)
     poison = look(config, arguments.index, arguments.term)
     if not poison.lines:
         print(f"Entry {arguments.index} has no commands on this node. There is nothing left to skip.")
@@ -238,19 +274,35 @@ def _confirms(what: str, answer: str) -> bool:
     return confirmed
 
 
-def _server(config_path: Path) -> int:
-    config = load(config_path)
-    check_data_dir(config)
-    check_listeners(config)
-    check_certificates(config)
-    log_to_stderr()
-    for warning in config.warnings:
-        _LOG.warning("%s", warning)
-    _warn_of_exposure(config, config_path)
-    _warn_of_slow_python()
-    from respraft.cli.server import serve
+def _server(arguments: argparse.Namespace) -> int:
+    if arguments.example_config:
+        print(example(), end="")
+        return 0
+    config = settings.configuration(arguments)
+    with naming_origins(config.origins, config.file):
+        check_data_dir(config)
+        check_certificates(config)
+        if arguments.check:
+            return _check(config)
+        check_listeners(config)
+        log_to_stderr()
+        for warning in _warnings(config):
+            _LOG.warning("%s", warning)
+        _warn_of_slow_python()
+        _LOG.info("the data directory is %s", config.node.data_dir.absolute())
+        from respraft.cli.server import serve
 
-    return serve(config)
+        return serve(config)
+
+
+def _check(config: Config) -> int:
+    """Print the settings, and what a start would warn of. The node may be running."""
+    host = host_bytes()
+    warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
+    for warning in filter(None, warnings):
+        print(f"respraft: warning: {warning}", file=sys.stderr)
+    print(effective(config), end="")
+    return 0
 
 
 def _cluster(arguments: argparse.Namespace) -> int:
@@ -259,16 +311,24 @@ def _cluster(arguments: argparse.Namespace) -> int:
     return run(Plan(nodes=arguments.nodes, port=arguments.port, directory=arguments.directory))
 
 
-def _warn_of_exposure(config: Config, config_path: Path) -> None:
-    for exposure in exposures(config):
-        _LOG.warning("%s", exposure)
-    secrets = [
-        (config.client.requirepass, config.client.requirepass_file),
-        (config.cluster.secret, config.cluster.secret_file),
-    ]
-    for path in {Path(file or config_path) for secret, file in secrets if secret}:
-        if others_can_read(path):
-            _LOG.warning("every user of this host can read the secret in %s. Run `chmod 600 %s`", path, path)
+def _warnings(config: Config) -> list[str]:
+    found = [*config.warnings, *exposures(config)]
+    files = []
+    for key, secret, file in (
+        ("client.requirepass", config.client.requirepass, config.client.requirepass_file),
+        ("cluster.secret", config.cluster.secret, config.cluster.secret_file),
+    ):
+        origin = config.origins.get(key, "")
+        if file or (secret and origin == str(config.file)):
+            files.append(Path(file or origin))
+        elif secret and origin.startswith("--"):
+            found.append(
+                f"every user of this host can see the value of {origin} with `ps`. Use {KEYS[key].flag}-file "
+                f"or {KEYS[key].variable}"
+            )
+    for path in filter(others_can_read, dict.fromkeys(files)):
+        found.append(f"every user of this host can read the secret in {path}. Run `chmod 600 {path}`")
+    return found
 
 
 def _warn_of_slow_python() -> None:

@@ -66,6 +66,8 @@ def look(config: Config) -> Survivor:
         RecoverRefused: The node is the only member, or it belongs to no cluster.
         StartRefused, StorageFailed: The data directory cannot be used.
     """
+    if not config.node.data_dir.exists():
+        raise RecoverRefused(f"node.data_dir is {config.node.data_dir}, which does not exist")
     with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
         return _look(config, log)
 
@@ -99,8 +101,8 @@ def recover(config: Config) -> str:
         log.append(HardState(term=term, commit=log.hard_state().commit), [entry])
     return (
         f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
-        "Next: start it with `respraft server --config FILE`, and look at the data. Then add nodes: start "
-        "each with an empty data directory and without cluster.members, and send it RAFT.CLUSTER JOIN "
+        "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "
+        "start each with an empty data directory, without cluster.members, and with --join "
         f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
         "prepares them."
     )

@@ -58,6 +58,8 @@ def rejoin(config: Config, *, contacts: Sequence[str] = (), insist: bool = False
         StorageFailed, OSError: The disk failed. Run the repair again; it continues.
     """
     data_dir = config.node.data_dir
+    if not data_dir.exists():
+        _note(config, contacts, None)  # A refusal creates no directory.
     directory = DataDirectory(data_dir)
     try:
         note = read_rejoin(data_dir)
@@ -177,6 +179,6 @@ def _report(config: Config, note: Rejoin) -> str:
     return (
         f"This node is ready to come back as a new member at the same addresses: {note.peer} for nodes, "
         f"{note.client} for clients.\n{where}"
-        "Next: start it with `respraft server --config FILE`, with the same file. It asks "
+        "Next: start it with `respraft server` and the same file or flags. It asks "
         f"{' or '.join(note.contacts)} for a new id, and catches up. RAFT.STATUS shows its progress."
     )

@@ -45,6 +45,7 @@ from respraft.server.cluster.after_restore import regroup
 from respraft.server.cluster.announce import Announcer
 from respraft.server.cluster.auto_join import AutoJoin
 from respraft.server.cluster.backup_schedule import BackupSchedule
+from respraft.server.cluster.founding import found_if_new
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime import supervision
 from respraft.server.runtime.bus import Topic
@@ -275,6 +276,7 @@ async def _start(
     if config.node.watchdog_s:
         undo.enter_context(supervision.watched(record, config.node.watchdog_s))
     node.start()
+    found_if_new(node)
     if server.consistency_check is not None:
         comparing = asyncio.create_task(server.consistency_check.run())
         undo.callback(server.consistency_check.close)

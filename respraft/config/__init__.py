@@ -1,4 +1,4 @@
-"""The settings of a node: their schema, checks of values, the TOML loader, and secret files."""
+"""The settings of a node: their schema, and how files, variables and flags set them (`loader.py`)."""
 
 from respraft.config.schema import (
     ELECTION_TIMEOUT_MS_MAX,

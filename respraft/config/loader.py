@@ -1,132 +1,180 @@
-"""Read the configuration file: TOML into the sections of `schema.py`.
+"""Make the `Config` of a node from its file, its environment and its flags.
 
-Each `ConfigError` names the file and the key, and says what is possible.
+A flag wins over a variable, a variable over the file, and the file over the default. Each `ConfigError` says
+where the value came from, names the key, and says what is possible.
 """
 
-import dataclasses
-import difflib
-import tomllib
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast, get_type_hints
+from typing import Any, Final
 
-from respraft.config import SECTIONS, Config, ConfigError, MemberConfig
-from respraft.config.secrets import read_secret
-from respraft.config.values import is_secret, secret_lines
+from respraft.config import defaults
+from respraft.config.conversion import converted, whole_number
+from respraft.config.environment import of_environment
+from respraft.config.file import text_of, values_in
+from respraft.config.keys import BIND, KEYS, PORT, Given
+from respraft.config.members import members_of
+from respraft.config.schema import SECTIONS, Config
+from respraft.config.secrets import cluster_secrets, read_secrets
+from respraft.config.values import PORT_MAX, ConfigError, check_address, parse_address, secret_lines
 
-_Table = TypeVar("_Table")
-
-_REMOVED: Final = {"server": {"workers": "a node serves all its clients in one process"}}
-"""Keys of earlier releases, by section, and why they have no effect. A file with such a key still loads."""
+_KEY: Final = re.compile(r"\b[a-z]+\.[a-z_]+")
 
 
-def load(path: Path) -> Config:
-    """Read the configuration file of one node.
+def load(
+    path: Path | None,
+    environment: Mapping[str, str] | None = None,
+    flags: Mapping[str, Given] | None = None,
+) -> Config:
+    """Return the configuration of one node. Raises ConfigError.
 
-    Raises:
-        ConfigError: The file cannot be read or used.
+    Args:
+        path: Its file, if it has one.
+        environment: The variables of its process.
+        flags: The values on its command line, by their keys, `BIND` and `PORT`.
     """
-    try:
-        return dataclasses.replace(parse(path.read_text(encoding="utf-8")), file=path)
-    except OSError as error:
-        raise ConfigError(f"{path}: cannot be read: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{path}: is not UTF-8 text, as TOML must be: {error.reason}") from error
-    except ConfigError as error:
-        raise ConfigError(f"{path}: {error}") from error
+    with _from(str(path)):
+        text = "" if path is None else text_of(path)[0]
+    return _configure(text, path, environment or {}, flags or {})
 
 
 def parse(text: str) -> Config:
     """Return the configuration in a TOML text. Raises ConfigError, without the name of a file."""
+    return _configure(text, None, {}, {})
+
+
+@contextmanager
+def naming_origins(origins: Mapping[str, str], file: Path | None) -> Iterator[None]:
+    """Let a ConfigError say where the values of the keys in its text came from, or which flags set them."""
     try:
-        document = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f"is not valid TOML: {error}") from error
-    warnings = _take_removed(document)
-    for name, table in document.items():
-        if name not in SECTIONS:
-            raise ConfigError(_unknown(name, SECTIONS))
-        if not isinstance(table, dict):
-            raise ConfigError(f"{name} must be a section: write [{name}] on a line of its own")
-    sections = {name: _table_of(name, kind, document.get(name, {})) for name, kind in SECTIONS.items()}
-    return Config(**sections, warnings=tuple(warnings))
+        yield
+    except ConfigError as error:
+        keys = [key for key in dict.fromkeys(_KEY.findall(str(error))) if key in KEYS]
+        unset = [key for key in keys if key not in origins]
+        sentences = [str(error), *(defaults.NOTES[key] for key in unset if key in defaults.NOTES)]
+        flags = [KEYS[key].flag for key in unset if key not in defaults.NOTES]
+        if flags and file is None and "" not in origins.values():
+            sentences.append(f"Without a file, use {' or '.join(flags)}")
+        origin = ", ".join(dict.fromkeys(origins[key] for key in keys if origins.get(key)))
+        raise type(error)(_said(origin or str(file or ""), ". ".join(sentences))) from error
 
 
-def _take_removed(document: dict[str, Any]) -> list[str]:
-    """Take the keys of earlier releases out of a document. Return a warning for each."""
-    warnings = []
-    for name, reasons in _REMOVED.items():
-        table = document.get(name)
-        if isinstance(table, dict):
-            for key in [key for key in reasons if key in table]:
-                del table[key]
-                warnings.append(f"{name}.{key} is ignored: {reasons[key]}. Remove it from the configuration")
-            if not table:
-                del document[name]
-    return warnings
+@contextmanager
+def _from(origin: str) -> Iterator[None]:
+    try:
+        yield
+    except ConfigError as error:
+        raise ConfigError(_said(origin, str(error))) from error
 
 
-def _table_of(name: str, kind: type[_Table], values: Mapping[str, Any]) -> _Table:
-    """Make the dataclass of one section, or of one member, from its TOML table."""
-    fields = {each.name: each for each in dataclasses.fields(cast(Any, kind))}
-    hints = get_type_hints(kind)
-    arguments: dict[str, Any] = {}
-    for key, value in values.items():
-        if key not in fields:
-            raise ConfigError(_unknown_key(name, key, fields))
-        if value == "" == fields[key].default:
-            arguments[key] = value  # An empty text means that the key has no value.
-        elif is_secret(fields[key]) and not isinstance(value, str):
-            raise ConfigError(f"{name}.{key} must be text in quotes")  # The error does not show the secret.
+def _said(origin: str, text: str) -> str:
+    """Return an error text with its origin. A URL in place of an address loses its password."""
+    text = re.sub(r"://.*@", "://...@", text)
+    return f"{origin}: {text}" if origin else text
+
+
+def _configure(
+    text: str, path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Given]
+) -> Config:
+    name = str(path or "")
+    with _from(name):
+        in_file, warnings = values_in(text)
+    variables, misspelt = of_environment(environment)
+    warnings += misspelt
+    given = _merged({key: Given(value, name) for key, value in in_file.items()}, variables, flags)
+    host, port = given.pop(BIND, None), given.pop(PORT, None)
+    origins = {key: each.origin for key, each in given.items()}
+    if parts := [each.origin for each in (given.get("client.listen"), host, port) if each is not None]:
+        origins["client.listen"] = ", ".join(parts)
+    client_host, client_port = _host_of(host), _port_of(port)
+    values = _converted(given, client_port, warnings)
+    raw_password = _read_secret_files(values, origins, warnings)
+    with naming_origins(origins, path):
+        values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
+        tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}
+        for key, value in values.items():
+            tables[KEYS[key].section][KEYS[key].field.name] = value
+        return Config(
+            **{section: kind(**tables[section]) for section, kind in SECTIONS.items()},
+            file=path,
+            origins=origins,
+            raw_password=raw_password,
+            warnings=tuple(warnings),
+        )
+
+
+def _merged(*layers: Mapping[str, Given]) -> dict[str, Given]:
+    """Return the values of the last layer that has them. A secret and its file count as one key."""
+    merged: dict[str, Given] = {}
+    for layer in layers:
+        for name, key in KEYS.items():
+            if key.is_secret and (name in layer or f"{name}_file" in layer):
+                merged.pop(name, None)
+                merged.pop(f"{name}_file", None)
+        merged |= layer
+    return merged
+
+
+def _host_of(bind: Given | None) -> str:
+    if bind is None:
+        return ""
+    host = {"*": "0.0.0.0", "::*": "::"}.get(bind.value, bind.value)
+    try:
+        if host.count(":") != 1 and "," not in host:
+            return parse_address(defaults.address_of(host, defaults.CLIENT_PORT))[0]
+    except ConfigError:
+        pass
+    raise ConfigError(_said(BIND, f"{host!r} is not one host without a port. 0.0.0.0 means all addresses"))
+
+
+def _port_of(port: Given | None) -> int:
+    if port is None:
+        return 0
+    number = whole_number(port.value)
+    if number is None or not 1 <= number <= PORT_MAX:
+        raise ConfigError(
+            _said(PORT, f"{port.value!r} is no port; it must be a number between 1 and {PORT_MAX}")
+        )
+    return number
+
+
+def _converted(given: Mapping[str, Given], client_port: int, warnings: list[str]) -> dict[str, Any]:
+    values: dict[str, Any] = {}
+    for name, (value, origin) in given.items():
+        if name != "cluster.members":
+            with _from(origin):
+                values[name] = converted(KEYS[name], value)
+            if KEYS[name].is_path and str(values[name]).startswith("~"):
+                found = Path(values[name]).absolute()
+                warnings.append(f"{name} is {found}, because that exists. Move it to use the home directory")
+    if "cluster.members" in given:
+        if not client_port and "client.listen" in values:
+            with _from(given["client.listen"].origin):
+                check_address("client.listen", values["client.listen"])
+            client_port = parse_address(values["client.listen"])[1]
+        value, origin = given["cluster.members"]
+        with _from(origin):
+            values["cluster.members"] = members_of(value, client_port or defaults.CLIENT_PORT)
+    return values
+
+
+def _read_secret_files(values: dict[str, Any], origins: dict[str, str], warnings: list[str]) -> str:
+    """Set each secret that is in a file. Return `Config.raw_password`."""
+    raw_password = ""
+    for name, key in KEYS.items():
+        file_key = f"{name}_file"
+        if not key.is_secret or not values.get(file_key):
+            continue
+        with _from(origins[file_key]):
+            if values.get(name):
+                raise ConfigError(f"{name} and {file_key} are both given; keep one of them")
+            found = read_secrets(file_key, Path(values[file_key]), secret_lines(key.field))
+        origins[name] = origins[file_key]
+        warnings += filter(None, [found.warning])
+        if name == "client.requirepass":
+            values[name], raw_password = found.lines[0], "".join(found.raw[:1])
         else:
-            arguments[key] = _value_of(f"{name}.{key}", hints[key], value)
-    for key, each in fields.items():
-        required = each.default is dataclasses.MISSING and each.default_factory is dataclasses.MISSING
-        if required and key not in arguments:
-            raise ConfigError(f"{name}.{key} is missing; it has no default")
-        if is_secret(each) and arguments.get(f"{key}_file"):
-            if arguments.get(key):
-                raise ConfigError(f"{name}.{key} and {name}.{key}_file are both given; keep one of them")
-            arguments[key] = read_secret(
-                f"{name}.{key}_file", Path(arguments[f"{key}_file"]), secret_lines(each)
-            )
-    return kind(**arguments)
-
-
-def _value_of(key: str, kind: Any, value: Any) -> Any:
-    if kind is int:
-        if type(value) is not int:
-            raise ConfigError(f"{key} is {value!r}; it must be a whole number, without quotes")
-        return value
-    if kind is bool:
-        if type(value) is not bool:
-            raise ConfigError(f"{key} is {value!r}; it must be true or false, without quotes")
-        return value
-    if kind in (str, Path):
-        if not isinstance(value, str) or not value:
-            raise ConfigError(f"{key} is {value!r}; it must be text in quotes")
-        return kind(value)
-    if kind == tuple[str, ...]:
-        words = value.split(",") if isinstance(value, str) else value
-        if not isinstance(words, list) or not all(isinstance(word, str) for word in words):
-            raise ConfigError(f'{key} is {value!r}; it must be a list such as ["host:port", "host:port"]')
-        return tuple(word.strip() for word in words if word.strip())
-    assert kind == tuple[MemberConfig, ...], f"{key} has a type that TOML values are not converted to"
-    if not isinstance(value, list) or not all(isinstance(member, dict) for member in value):
-        raise ConfigError(f'{key} must be a list of {{ id = 1, peer = "host:port", client = "host:port" }}')
-    return tuple(_table_of(f"{key}[{place}]", MemberConfig, member) for place, member in enumerate(value))
-
-
-def _unknown_key(section: str, key: str, known: Iterable[str]) -> str:
-    homes = [f"[{name}]" for name, kind in SECTIONS.items() if key in get_type_hints(kind)]
-    if homes:
-        return f"{section}.{key} is not known; {key} belongs under {' or '.join(homes)}"
-    return _unknown(f"{section}.{key}", [f"{section}.{each}" for each in known])
-
-
-def _unknown(name: str, known: Iterable[str]) -> str:
-    choices = list(known)
-    nearest = difflib.get_close_matches(name, choices, n=1)
-    if nearest:
-        return f"{name} is not known; did you mean {nearest[0]}?"
-    return f"{name} is not known; possible are {', '.join(choices)}"
+            values[name] = cluster_secrets(found)
+    return raw_password

@@ -1,8 +1,9 @@
 """The configuration of one node: each key with its type, default and range, and an explanation.
 
-`loader.py` reads a TOML file into a frozen `Config`. The attributes have the names of the keys:
-`park_ms` in section [client] is `config.client.park_ms`. The text under a key also appears in
-`conf/respraft.toml` (`make generate`).
+`loader.py` makes a frozen `Config` from a TOML file, variables and flags (`keys.py`). The attributes have the
+names of the keys: `park_ms` in section [client] is `config.client.park_ms`. The text under a key also appears
+in `conf/respraft.toml` and the manual page (`make generate`). `defaults.py` has the defaults that are missing
+here.
 
 The classes check ranges, and keys that depend on each other. A `ConfigError` names the key and says which
 value is possible. They do not check whether a directory is writable, a port is free or a host name exists.
@@ -67,7 +68,7 @@ _CLUSTER_ID_CHARACTERS_MAX: Final = 64
 
 _MEMBERS_MAX: Final = 64
 
-_SECRET_CHARACTERS_MIN: Final = 16
+SECRET_CHARACTERS_MIN: Final = 16
 """An attacker who has recorded a handshake can test guesses without contacting a node. So a short secret can
 be found."""
 
@@ -94,7 +95,7 @@ class NodeConfig:
 
     data_dir: Path
     """Directory for the data of this node; no other node may use it. A relative path starts at the directory
-    in which the server is started."""
+    in which the server is started. Default: respraft-data."""
 
     id: int = limit(0, 0, NODE_ID_MAX)
     """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
@@ -129,7 +130,7 @@ class ClientConfig:
     """[client]: the port for Redis clients, and limits for them."""
 
     listen: str
-    """Address for Redis clients, host:port."""
+    """Address for Redis clients, host:port. Default: that in `cluster.members`, or 127.0.0.1:6379."""
 
     tls: str = OFF
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
@@ -345,7 +346,8 @@ class PeerConfig:
     """[peer]: the port for the other nodes, and the connections to them."""
 
     listen: str
-    """Address for the other nodes, host:port."""
+    """Address for the other nodes, host:port. Default: that in `cluster.members`, or 100 above the client
+    port. A single node without `cluster.secret` keeps it on loopback."""
 
     tls: str = OFF
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so
@@ -409,7 +411,8 @@ class HttpConfig:
     """[http]: metrics, health checks and the status page."""
 
     listen: str
-    """Address for GET /metrics, /livez, /readyz and the status page at /, host:port."""
+    """Address for GET /metrics, /livez, /readyz and the status page at /, host:port. Default: on loopback,
+    200 above the client port."""
 
     status_page: bool = True
     """Show the state of the cluster at /. Visitors without a login see no addresses and no events."""
@@ -476,12 +479,16 @@ class ClusterConfig:
 
     id: str = ""
     """Name of the cluster. Nodes of different clusters refuse each other. Empty: RAFT.CLUSTER INIT or JOIN
-    sets the name, and the data directory stores it."""
+    sets the name, and the data directory stores it. With `members`, the default is "respraft"."""
+
+    init: bool = False
+    """A node without data, `members` and `join` founds a cluster of its own, as with RAFT.CLUSTER INIT.
+    Otherwise it waits for RAFT.CLUSTER INIT or JOIN. Default: true, unless a file sets `peer.listen`."""
 
     members: tuple[MemberConfig, ...] = ()
     """The nodes that form the cluster at its first start. After that, the members are in the cluster's log,
-    and this list cannot change them. Without a list, the node waits for RAFT.CLUSTER INIT or RAFT.CLUSTER
-    JOIN."""
+    and this list cannot change them. The short form is "1=HOST:PORT,2=HOST:PORT", with the addresses for
+    clients. If a peer port is not 100 above the client port, add @PORT or @HOST:PORT."""
 
     join: tuple[str, ...] = ()
     """Client addresses of members, host:port. A node without data joins their cluster, and takes the place of
@@ -525,10 +532,10 @@ class ClusterConfig:
             raise ConfigError("cluster.rejoin_after_removal is true, so cluster.join must name a member")
         assert self.secret or not self.secret_file, "loader.py reads the file"
         shortest = min(map(len, self.secret.split("\n")))
-        if self.secret and shortest < _SECRET_CHARACTERS_MIN:
+        if self.secret and shortest < SECRET_CHARACTERS_MIN:
             raise ConfigError(
                 f"cluster.secret has {shortest} characters; it must have at least "
-                f"{_SECRET_CHARACTERS_MIN}, because an attacker can guess a shorter one. Use the output of "
+                f"{SECRET_CHARACTERS_MIN}, because an attacker can guess a shorter one. Use the output of "
                 f"`openssl rand -hex 32`"
             )
         if len(self.members) > _MEMBERS_MAX:
@@ -723,8 +730,12 @@ class Config:
     backup: BackupConfig = field(default_factory=BackupConfig)
     file: Path | None = field(default=None, compare=False)
     """The file that it was read from."""
+    origins: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """The file, flag or variable of each key that somebody has set."""
+    raw_password: str = field(default="", repr=False, compare=False)
+    """`client.requirepass` with the BOM or the blanks that its file has. It is a password too."""
     warnings: tuple[str, ...] = field(default=(), compare=False)
-    """Warnings about keys in the file that only an earlier release uses."""
+    """About what was ignored, or is better written in another way."""
 
     @property
     def listeners(self) -> dict[str, str]:

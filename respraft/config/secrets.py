@@ -2,13 +2,19 @@
 
 import logging
 import stat
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from respraft.config.schema import SECRET_CHARACTERS_MIN, SECRETS_MAX
+from respraft.config.text import decode
 from respraft.config.values import ConfigError
 
 _SECRET_BYTES_MAX: Final = 4096
 """A longer file is not a secret. The key names the wrong file."""
+
+_INVISIBLE: Final = "\ufeff\u200b\x1a"
+"""A BOM, a space without width, and the end of a DOS file."""
 
 _log: Final = logging.getLogger("respraft.node")
 
@@ -17,11 +23,23 @@ _CONTAINER_SECRETS: Final = Path("/run/secrets")
 only one user."""
 
 
+@dataclass(frozen=True, slots=True, repr=False)
+class Secrets:
+    """The content of a file with secrets."""
+
+    lines: list[str]
+    """The secrets, without a BOM and without blanks around them."""
+    raw: list[str]
+    """The lines that have a BOM or blanks, as they are. Releases up to 0.2.0 use this form."""
+    warning: str
+    """For the log, if there are such lines."""
+
+
 class SecretFile:
-    """A file with a secret that may change while the node runs."""
+    """The file with the cluster secret, which may change while the node runs."""
 
     def __init__(self, key: str, path: str, lines_max: int) -> None:
-        """Note the modification time of the file, if `path` is not empty. See `read_secret`."""
+        """Note the modification time of the file, if `path` is not empty. See `read_secrets`."""
         self._key = key
         self._path = Path(path) if path else None
         self._lines_max = lines_max
@@ -34,10 +52,21 @@ class SecretFile:
             return None
         self._changed_at = changed_at
         try:
-            text = read_secret(self._key, self._path, self._lines_max)
+            found = read_secrets(self._key, self._path, self._lines_max)
         except ConfigError as error:
             _log.error("%s. The old secret stays in use", error)
             return None
+        text = cluster_secrets(found)
+        if min(map(len, text.split("\n"))) < SECRET_CHARACTERS_MIN:
+            _log.error(
+                "%s: a secret in %s has fewer than %d characters. The old secret stays in use",
+                self._key,
+                self._path,
+                SECRET_CHARACTERS_MIN,
+            )
+            return None
+        if found.warning:
+            _log.warning("%s", found.warning)
         _log.info("%s has changed: new connections use the new secret", self._key)
         return text
 
@@ -48,17 +77,65 @@ class SecretFile:
             return -1
 
 
-def read_secret(key: str, path: Path, lines_max: int = 1) -> str:
-    """Return the lines of the file `path`, without the last line end.
+def read_secret(key: str, path: Path) -> str:
+    """Return the only secret in a file. See `read_secrets`."""
+    return read_secrets(key, path, 1).lines[0]
+
+
+def read_secrets(key: str, path: Path, lines_max: int) -> Secrets:
+    """Return the secrets in a file.
 
     Args:
         key: The configuration key that names the file, for errors.
         path: The file. A relative path starts at the directory in which the server is started.
-        lines_max: How many lines it may have. Each is a secret.
+        lines_max: How many lines it may have, besides blank ones. Each is a secret.
 
     Raises:
         ConfigError: The file contains no usable secret. The error never shows the content.
     """
+    content = _content(key, path)
+    try:
+        lines = [clean for line in decode(content)[0].split("\n") if (clean := _clean(line))]
+    except UnicodeDecodeError:
+        raise ConfigError(f"{key}: {path} is not UTF-8 text; write letters and digits") from None
+    if not lines:
+        raise ConfigError(f"{key}: {path} is empty; write the secret into it as one line")
+    if len(lines) > lines_max:
+        most = "one line" if lines_max == 1 else f"{lines_max} lines at most"
+        raise ConfigError(f"{key}: {path} has several lines; write only the secret into it, as {most}")
+    try:
+        as_saved = content.decode("utf-8").replace("\r\n", "\n").split("\n")
+    except UnicodeDecodeError:
+        as_saved = []
+    raw = [line for line in as_saved if _clean(line.replace("\0", "")) and line not in lines]
+    warning = (
+        f"{key}: {path} has a byte order mark (BOM) or blanks around the secret. The secret counts with and "
+        "without them, because releases up to 0.2.0 took them for a part of it. Remove them when no node or "
+        "client sends them any more"
+    )
+    return Secrets(lines, raw, warning if raw else "")
+
+
+def cluster_secrets(found: Secrets) -> str:
+    """Return the lines of `cluster.secret`: both forms of each secret, as far as a handshake has room.
+
+    The raw forms come first, because a node of 0.2.0 with the same file has only those.
+    """
+    if not found.raw:
+        return "\n".join(found.lines)
+    has_raw = {_clean(line) for line in found.raw}
+    plain = [line for line in found.lines if line not in has_raw]
+    cleaned = [
+        line for line in reversed(found.lines) if line in has_raw and len(line) >= SECRET_CHARACTERS_MIN
+    ]
+    return "\n".join([*found.raw, *plain, *cleaned][:SECRETS_MAX])
+
+
+def _clean(line: str) -> str:
+    return line.strip().strip(_INVISIBLE).strip()
+
+
+def _content(key: str, path: Path) -> bytes:
     try:
         with path.open("rb") as file:
             content = file.read(_SECRET_BYTES_MAX + 1)
@@ -72,16 +149,7 @@ def read_secret(key: str, path: Path, lines_max: int = 1) -> str:
             f"{key}: {path} is longer than {_SECRET_BYTES_MAX} bytes; name a file that contains only the "
             f"secret"
         )
-    line = content.replace(b"\r\n", b"\n").removesuffix(b"\n")
-    if not line:
-        raise ConfigError(f"{key}: {path} is empty; write the secret into it as one line")
-    if line.count(b"\n") >= lines_max:
-        most = "one line" if lines_max == 1 else f"{lines_max} lines at most"
-        raise ConfigError(f"{key}: {path} has several lines; write only the secret into it, as {most}")
-    try:
-        return line.decode("utf-8")
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{key}: {path} is not UTF-8 text; write letters and digits") from error
+    return content
 
 
 def others_can_read(path: Path) -> bool:

@@ -14,7 +14,7 @@ NO_ADDRESS: Final = ""
 """Address of a port that a node does not open. Only possible in configurations that are made in code: a node
 of the library needs no Redis port and has no HTTP port."""
 
-_PORT_MAX: Final = 65535
+PORT_MAX: Final = 65535
 _RANGE: Final = "range"
 _SECRET: Final = "secret"
 
@@ -64,8 +64,8 @@ def parse_address(text: str) -> tuple[str, int]:
         raise ConfigError(
             f"{text!r} is not an address; write host:port, such as 127.0.0.1:7001 or [::1]:7001"
         )
-    if not (port_text.isascii() and port_text.isdigit() and 1 <= int(port_text[:6]) <= _PORT_MAX):
-        raise ConfigError(f"{text!r} has no valid port; it must be a number between 1 and {_PORT_MAX}")
+    if not (port_text.isascii() and port_text.isdigit() and 1 <= int(port_text[:6]) <= PORT_MAX):
+        raise ConfigError(f"{text!r} has no valid port; it must be a number between 1 and {PORT_MAX}")
     return host, int(port_text)
 
 

@@ -21,6 +21,9 @@ SECRET_OPTIONAL: Final = (
 
 _NOT_YET: Final = (errno.EADDRNOTAVAIL, errno.ENODEV)
 
+_NAMES_IN_DATA_DIR: Final = {"activity", "checkpoint", "state", "worker"}
+"""What a node overwrites or deletes in its directory."""
+
 
 class AddressMissing(ConfigError):
     """The host lacks an address of the node, or DNS lacks its name. Both can come late when a host boots."""
@@ -43,6 +46,12 @@ def check_data_dir(config: Config) -> None:
             f"node.data_dir is {path}, but user {user} cannot write in {existing}. Give the directory to the "
             f"user that runs the node: `install -d -m 700 -o {user} {path}`, and `chown -R {user} {path}` if "
             f"it has data. Nothing was changed"
+        )
+    names = {each.name for each in path.iterdir()} if path.is_dir() else set()
+    if names.isdisjoint(("lock", "log.mark", "raft")) and (taken := sorted(names & _NAMES_IN_DATA_DIR)):
+        raise ConfigError(
+            f"node.data_dir is {path}, which holds no node, but has {' and '.join(taken)}. A node would "
+            "overwrite that. Give it a directory of its own. Nothing was changed"
         )
 
 
@@ -118,6 +127,19 @@ def _socket_remedy(path: str, error: OSError) -> str:
         errno.EPERM: forbidden,
         errno.EROFS: forbidden,
     }.get(error.errno or 0, f"{error.strerror}: choose another path")
+
+
+def foreign_addresses(config: Config) -> list[str]:
+    """Return warnings about addresses that this host does not have now. The node may be running."""
+    found = []
+    for key, address in config.listeners.items():
+        try:
+            for family, kind, _, _, place in socket.getaddrinfo(parse_address(address)[0], 0)[:1]:
+                with socket.socket(family, kind) as trial:
+                    trial.bind(place)
+        except (OSError, UnicodeError):
+            found.append(f"{key} is {address}, which is no address of this host. The node cannot start here")
+    return found
 
 
 def check_certificates(config: Config) -> None:

@@ -155,6 +155,7 @@ class Server:
         self.accounts = Accounts(
             self.table,
             requirepass=self.config.client.requirepass,
+            raw_password=self.config.raw_password,
             clients=self.clients,
             dismiss=self.clients.dismiss,
             now_ms=lambda: self.now_ms,

@@ -11,7 +11,7 @@ from respraft.server.commands.settings import SETTINGS
 
 PROJECT: Final = Path(__file__).parents[2]
 DOCUMENTS: Final = [*sorted(PROJECT.glob("*.md")), *sorted((PROJECT / "docs").glob("*.md"))]
-UNVERSIONED: Final = {".git", ".venv", "build", "data"}
+UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 README_LINES_MAX: Final = 200
 ARCHITECTURE_LINES_MAX: Final = 300
 

@@ -104,6 +104,7 @@ class Accounts(EffectReceiver):
         table: CommandTable,
         *,
         requirepass: str,
+        raw_password: str = "",
         clients: Iterable[Account],
         dismiss: Callable[[Any], None],
         now_ms: Callable[[], float],
@@ -114,6 +115,7 @@ class Accounts(EffectReceiver):
         Args:
             table: The commands.
             requirepass: Password of the user `default`, or "".
+            raw_password: A second one: see `Config.raw_password`.
             clients: All connections. Some may be closed during an iteration.
             dismiss: Closes a connection, after the reply to its last command.
             now_ms: A clock that never goes back.
@@ -124,7 +126,7 @@ class Accounts(EffectReceiver):
         self._dismiss = dismiss
         self._now_ms = now_ms
         self._log_max = log_max
-        password = (b">" + requirepass.encode(),) if requirepass else ()
+        password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
         self._users: Callable[[], Users | None] = lambda: None
         self._describe: Callable[[Any, str], bytes] = lambda _client, _command: b""

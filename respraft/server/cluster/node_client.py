@@ -44,7 +44,14 @@ class CannotConnect(NoAnswer):
     """The other node cannot be reached, or it refuses this node. The command was not executed."""
 
 
-async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Outgoing | None = None) -> Any:
+async def ask(
+    address: str,
+    *args: str,
+    timeout_s: float,
+    password: str,
+    raw_password: str = "",
+    tls: Outgoing | None = None,
+) -> Any:
     """Send a command and return the reply: bytes, int, list or None. A simple string is returned as bytes.
 
     Args:
@@ -52,6 +59,7 @@ async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Ou
         args: The command.
         timeout_s: How long to wait for the reply.
         password: `client.requirepass`, which is the same on all nodes of a cluster.
+        raw_password: `Config.raw_password`. A node of 0.2.0 with the same file accepts only this one.
         tls: How to connect; None: without TLS.
 
     Raises:
@@ -63,7 +71,7 @@ async def ask(address: str, *args: str, timeout_s: float, password: str, tls: Ou
     try:
         async with asyncio.timeout(timeout_s):
             if password:
-                await _authenticate(address, reader, writer, password)
+                await _authenticate(address, reader, writer, password, raw_password)
             writer.write(_encode(args))
             return await _read(reader, DEPTH_MAX)
     except ReplyError as error:
@@ -86,14 +94,22 @@ def fields_of(reply: Any) -> dict[bytes, Any]:
 
 
 def login_of(node: ConsensusNode[Any]) -> dict[str, Any]:
-    """Return the arguments `password` and `tls` with which a node asks other nodes of its cluster."""
+    """Return the arguments of `ask` with which a node asks other nodes of its cluster."""
     client = node.config.client
-    return {"password": client.requirepass, "tls": Outgoing(client.tls, node.certificates)}
+    return {
+        "password": client.requirepass,
+        "raw_password": node.config.raw_password,
+        "tls": Outgoing(client.tls, node.certificates),
+    }
 
 
 async def _authenticate(
-    address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, password: str
+    address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, password: str, raw_password: str
 ) -> None:
+    if raw_password:
+        with contextlib.suppress(CannotConnect):
+            await _authenticate(address, reader, writer, raw_password, "")
+            return
     writer.write(_encode(("AUTH", password)))
     try:
         await _read(reader, DEPTH_MAX)

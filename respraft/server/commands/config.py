@@ -101,6 +101,12 @@ def rewrite_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     except (OSError, ConfigError) as error:
         _log.error("CONFIG REWRITE cannot write %s: %s", config.file, error)
         raise ReplyError("ERR", f"Rewriting config file: {error}") from None
+    for key in dict.fromkeys(keys):
+        origin = config.origins.get(f"client.{key}", str(config.file))
+        if origin != str(config.file):
+            _log.warning(
+                "CONFIG REWRITE has saved client.%s, but %s wins over the file at a start", key, origin
+            )
     return OK
 
 

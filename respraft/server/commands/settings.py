@@ -17,7 +17,9 @@ import tomlkit
 
 from respraft.commands.internal import INT32_MAX, Limits, parse_setting, refused
 from respraft.config import KEY_EVENT_LETTERS, Config, ConfigError, parse_address
-from respraft.config.loader import parse
+from respraft.config.conversion import converted
+from respraft.config.file import text_of, values_in
+from respraft.config.keys import KEYS
 from respraft.config.open_files import shares
 from respraft.config.schema import socket_mode
 from respraft.keyspace.record import DATABASES
@@ -28,10 +30,10 @@ from respraft.storage.directory import new_file
 _DURABLE: Final = "every write is on disk before its reply, and nothing else is possible"
 _MAJORITY: Final = "a majority of the nodes has each write before its reply"
 _NO_EVICTION: Final = "keys are never evicted. Give keys a TTL instead, for example with SET and EX"
-_IN_FILE: Final = "change it in the configuration file of this node, and start the node again"
+_IN_FILE: Final = "change it in the configuration file or the flags of this node, and start the node again"
 _SHARED_LIMIT: Final = (
     "only the class pubsub has limits of its own. Other clients share client.output_buffer_bytes_max, which "
-    "is in the configuration file"
+    "is in the configuration of the node"
 )
 
 _SUBSCRIBER_KEYS: Final = ("subscriber_bytes_max", "subscriber_soft_bytes_max", "subscriber_soft_s")
@@ -233,13 +235,18 @@ def rewrite(path: Path, section: str, values: Mapping[str, Any]) -> None:
         ConfigError: Somebody has changed the file, and it cannot be used any more.
     """
     path = path.resolve()  # A symbolic link stays one.
-    text = path.read_text(encoding="utf-8")
-    present = getattr(parse(text), section)
-    changed = {key: value for key, value in values.items() if value != getattr(present, key)}
+    text, form = text_of(path)
+    in_file = values_in(text)[0]
+    changed = {}
+    for name, value in values.items():
+        key = KEYS[f"{section}.{name}"]
+        assert not key.is_secret, "a secret from a flag or a variable must not get into the file"
+        if value != (converted(key, in_file[str(key)]) if str(key) in in_file else key.field.default):
+            changed[name] = value
     if not changed:
         return
     document = tomlkit.parse(text)
     document.setdefault(section, tomlkit.table()).update(changed)
     with new_file(path) as file:
         os.fchmod(file.fileno(), path.stat().st_mode)
-        file.write(document.as_string().encode())
+        file.write(form.encode(document.as_string()))

@@ -355,7 +355,7 @@ def test_problems_with_addresses_and_directories_are_reported_before_anything_ch
 
     assert main.main(["server", "--config", str(path)]) == 2
     error = capsys.readouterr().err
-    assert error.startswith(f"respraft: {said}".replace("{home}", str(tmp_path)))
+    assert error.startswith(f"respraft: {path}: {said}".replace("{home}", str(tmp_path)))
     assert error.endswith("Nothing was changed\n")
     assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "respraft.toml"]
 

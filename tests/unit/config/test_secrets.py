@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from respraft.config import ConfigError
-from respraft.config.secrets import others_can_read, read_secret
+from respraft.config import SECRETS_MAX, ConfigError
+from respraft.config.loader import parse
+from respraft.config.secrets import SecretFile, others_can_read, read_secret
 
 
 @pytest.mark.parametrize("content", [b"pa55 word", b"pa55 word\n", b"pa55 word\r\n"])
@@ -47,3 +48,49 @@ def test_others_can_read_a_file_if_its_mode_and_all_directories_allow_it(tmp_pat
     path.chmod(0o644)
     tmp_path.chmod(0o700)
     assert not others_can_read(path)
+
+
+@pytest.mark.parametrize(
+    ("content", "raw"),
+    [
+        (b"\n\npa55 word\r\n\r\n \n", ""),
+        ("pa55 word\r\n".encode("utf-16"), ""),
+        (b"\xef\xbb\xbfpa55 word\r\n", "\ufeffpa55 word"),
+        (b" pa55 word\t\n", " pa55 word\t"),
+    ],
+)
+def test_a_password_counts_without_a_bom_and_blanks_and_with_them(
+    tmp_path: Path, content: bytes, raw: str
+) -> None:
+    (tmp_path / "password").write_bytes(content)
+    config = parse(f'client.requirepass_file = "{tmp_path}/password"')
+    assert (config.client.requirepass, config.raw_password) == ("pa55 word", raw)
+    assert len(config.warnings) == bool(raw)
+    assert "pa55" not in repr(config)
+
+
+A, B, C = "a" * 16, "b" * 16, "c" * 16
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        (f"{A}\n\n{B}\n\n", [A, B]),
+        (f"\ufeff{A}\r\n{B}\r\n", [f"\ufeff{A}", B, A]),
+        (f"{A[1:]} \n", [f"{A[1:]} "]),
+        (f"{A} \n{B} \n{C} \n", [f"{A} ", f"{B} ", f"{C} ", C]),
+    ],
+)
+def test_the_cluster_secret_has_every_line_that_a_node_of_0_2_0_has(
+    tmp_path: Path, text: str, lines: list[str]
+) -> None:
+    path = tmp_path / "secret"
+    watched = SecretFile("cluster.secret_file", str(path), SECRETS_MAX)
+    path.write_bytes(text.encode())
+    assert parse(f'cluster.secret_file = "{path}"').cluster.secret == watched.changed() == "\n".join(lines)
+
+
+def test_a_running_node_takes_no_secret_with_which_it_could_not_start(tmp_path: Path) -> None:
+    watched = SecretFile("cluster.secret_file", str(tmp_path / "secret"), SECRETS_MAX)
+    (tmp_path / "secret").write_text("short")
+    assert watched.changed() is None

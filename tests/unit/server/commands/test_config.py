@@ -181,7 +181,10 @@ def test_defaults_are_those_of_redis() -> None:
             b"maxmemory-policy allkeys-lru",
             "keys are never evicted. Give keys a TTL instead, for example with SET and EX",
         ),
-        (b"port 80", "change it in the configuration file of this node, and start the node again"),
+        (
+            b"port 80",
+            "change it in the configuration file or the flags of this node, and start the node again",
+        ),
         (b"maxclients 2000000", "client.max_clients is 2000000; it must be between 1 and 1000000"),
     ],
 )

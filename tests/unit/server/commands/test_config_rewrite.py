@@ -59,3 +59,10 @@ def test_a_file_that_cannot_be_used_stays_as_it_is(file: Path) -> None:
     with pytest.raises(ConfigError):
         rewrite(file, "client", {"max_clients": 20})
     assert file.read_text("utf-8") == "[nod]\n"
+
+
+def test_a_file_that_needs_flags_keeps_its_units_its_encoding_and_its_line_ends(file: Path) -> None:
+    text = '[peer]\r\nlisten = "10.0.0.1:1"\r\n[client]\r\nidle_timeout_s = "1m"\r\n'
+    file.write_bytes(text.encode("utf-16"))
+    rewrite(file, "client", {"idle_timeout_s": 60, "max_clients": 20})
+    assert file.read_bytes() == f"{text}max_clients = 20\r\n".encode("utf-16")

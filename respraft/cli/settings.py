@@ -1,0 +1,225 @@
+"""The arguments that configure a node: its file, and a flag for each key of the schema.
+
+`server` and the commands that work on a node's data directory take the same ones.
+"""
+
+import argparse
+import os
+import shutil
+import textwrap
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from respraft.cli.parser import file_name
+from respraft.config import SECTIONS, Config, ConfigError, defaults
+from respraft.config.environment import FILE_VARIABLE
+from respraft.config.keys import BIND, KEYS, PORT, SHORT_FLAGS, Given, Key
+from respraft.config.loader import load
+from respraft.config.printing import explanations, size_with_unit
+from respraft.config.suggestions import unknown_flag
+
+SAME_AS_SERVER: Final = "Give it the same file, flags and environment variables as `respraft server`."
+
+RULE: Final = (
+    "Each key of the configuration file is also a flag and an environment variable: data_dir in [node] is "
+    "--node-data-dir and RESPRAFT_NODE_DATA_DIR. A flag wins over a variable, and a variable over the file. "
+    "Sizes and times may have a unit: 512mb, 5s."
+)
+
+_COMMON: Final = {
+    "node.data_dir": ("DIR", f"directory for the data (default: {defaults.DATA_DIR})"),
+    "client.requirepass": ("PASSWORD", "password of clients; without one, only this host is served"),
+    "client.unixsocket": ("PATH", "also serve clients on this Unix socket"),
+    "cluster.join": ("HOST:PORT", "join the cluster of the node that serves clients there"),
+    "cluster.members": (
+        "1=HOST:PORT,...",
+        "the first members of a cluster, with their addresses for clients",
+    ),
+    "node.id": ("ID", "which of these members this node is"),
+    "cluster.secret_file": ("FILE", "the secret that nodes on different hosts need"),
+}
+"""The keys that `--help` explains."""
+
+_EXAMPLES: Final = """\
+examples:
+  respraft server                                    one node on 127.0.0.1:6379
+  respraft server --port 6380 --dir node-2 \\
+      --join 127.0.0.1:6379                          add a node to its cluster
+  respraft server --node-id 1 --cluster-members 1=HOST1,2=HOST2,3=HOST3 \\
+      --cluster-secret-file FILE \\
+      --client-requirepass-file FILE                 one of three hosts
+"""
+
+_FILE_FLAGS: Final = ("--config", "-c")
+_OTHER_FILE_FLAGS: Final = ("--config-file", "--conf")
+
+
+class Setting(argparse.Action):
+    """Notes a value and its flag in `settings`. Its `const` is the value of a switch without one."""
+
+    def __call__(
+        self,
+        _parser: argparse.ArgumentParser,
+        arguments: argparse.Namespace,
+        value: Any,
+        flag: str | None = None,
+    ) -> None:
+        """See `argparse.Action`."""
+        name = self.dest if self.dest in KEYS else self.option_strings[0]
+        before = arguments.settings.get(name)
+        if before is not None and name in ("cluster.members", "cluster.join"):
+            value = f"{before.value},{value}"
+        arguments.settings = {**arguments.settings, name: Given(value, str(flag))}
+        arguments.last_flag = flag
+
+
+class _File(argparse.Action):
+    """Notes a file that is an argument of its own, and the flag before it."""
+
+    def __call__(
+        self,
+        _parser: argparse.ArgumentParser,
+        arguments: argparse.Namespace,
+        path: Any,
+        _flag: str | None = None,
+    ) -> None:
+        arguments.first_file, arguments.before_file = path, arguments.last_flag
+
+
+class _Help(argparse.Action):
+    def __call__(self, parser: argparse.ArgumentParser, *_: Any) -> NoReturn:
+        print(f"{parser.format_help()}\n{_EXAMPLES}\n{_all_flags()}")
+        parser.exit()
+
+
+def add_to_server(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments, and a `--help` that explains the common ones and lists the others."""
+    parser.add_argument("-h", "--help", action=_Help, nargs=0, help="show this help message and exit")
+    _add(parser, explained=True)
+    parser.add_argument(
+        "first_file",
+        action=_File,
+        nargs="?",
+        type=file_name,
+        metavar="FILE",
+        help="the same as --config FILE",
+    )
+
+
+def add_to_tool(parser: argparse.ArgumentParser, *, first_file: bool = True) -> None:
+    """Add the arguments to a command that works on the data directory of a node."""
+    parser.description = f"{parser.description} {SAME_AS_SERVER}"
+    _add(parser, explained=False)
+    if first_file:
+        parser.add_argument(
+            "first_file",
+            action=_File,
+            nargs="?",
+            type=file_name,
+            metavar="FILE",
+            help="the same as --config FILE",
+        )
+
+
+def describe(parser: argparse.ArgumentParser, *, briefly: bool) -> None:
+    """Give the flags that `--help` hides their explanations, for the manual page and for completion."""
+    for action in parser._actions:
+        if isinstance(action, Setting) and action.help == argparse.SUPPRESS:
+            name = action.dest if action.dest in KEYS else "client.listen"
+            text = explanations()[name].replace("`", "").replace("%", "%%")
+            if briefly:
+                action.help = text.partition(". ")[0]
+            else:
+                default = _default_of(KEYS[name])
+                action.help = f"{text} Default: {default}." if default else text
+
+
+def _default_of(key: Key) -> str:
+    """Return the default of a key as the value of a flag; "" if it has none, or its explanation says it."""
+    default = key.field.default
+    if not isinstance(default, str | int) or str(key) == "cluster.init":
+        return ""
+    if isinstance(default, bool):
+        return "yes" if default else "no"
+    if isinstance(default, int) and default:
+        size = size_with_unit(default).replace(" ", "").replace("iB", "b").lower() if key.is_size else ""
+        return size or f"{default}{key.time_unit}"
+    return str(default)
+
+
+def configuration(arguments: argparse.Namespace) -> Config:
+    """Return the configuration that the arguments and the environment give. Raises ConfigError."""
+    if arguments.config and arguments.first_file:
+        raise ConfigError("--config and another argument both name a file; a node has only one")
+    path = arguments.config or arguments.first_file or os.environ.get(FILE_VARIABLE, "").strip()
+    home = Path(os.path.expanduser(path)) if path else None  # noqa: PTH111 (It raises no error.)
+    return load(home, os.environ, arguments.settings)
+
+
+def check_arguments(arguments: argparse.Namespace, unknown: Sequence[str]) -> None:
+    """Raise ConfigError for arguments that the parser has left. It shows no value: any may be a secret."""
+    for word in unknown:
+        if word.startswith("-"):
+            flag = word.split()[0].partition("=")[0] if word.startswith("--") else word[:2]
+            raise ConfigError(unknown_flag(flag, [name for name in arguments.own_flags() if name[1] == "-"]))
+    if arguments.before_file and arguments.first_file and not os.path.lexists(arguments.first_file):
+        raise ConfigError(
+            f"{arguments.before_file} takes one value, and the argument after that is no file. Put a value "
+            "with spaces in quotes"
+        )
+    if unknown:
+        raise ConfigError("there are too many arguments: give one file at most, and one value for each flag")
+
+
+def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
+    def own_flags() -> Iterator[str]:
+        return (name for each in parser._actions if each.dest not in KEYS for name in each.option_strings)
+
+    def add(dest: str, *flags: str, metavar: str, text: str, **more: Any) -> None:
+        shown = text if explained and text else argparse.SUPPRESS
+        parser.add_argument(
+            *flags, action=Setting, dest=dest, default=argparse.SUPPRESS, metavar=metavar, help=shown, **more
+        )
+
+    parser.set_defaults(settings={}, last_flag="", first_file=None, before_file="", own_flags=own_flags)
+    parser.add_argument(
+        *_FILE_FLAGS, type=file_name, metavar="FILE", help="the node's TOML file, if it has one"
+    )
+    parser.add_argument(*_OTHER_FILE_FLAGS, type=file_name, dest="config", help=argparse.SUPPRESS)
+    ports = f"peers use PORT+{defaults.PEER_OFFSET}, and HTTP uses PORT+{defaults.HTTP_OFFSET}"
+    add("port", PORT, metavar="PORT", text=f"port for clients (default: {defaults.CLIENT_PORT}); {ports}")
+    add("bind", BIND, metavar="HOST", text=f"address for clients (default: {defaults.HOST})")
+    for name in dict.fromkeys([*(name for name in _COMMON if name in KEYS), *KEYS]):
+        key = KEYS[name]
+        metavar, text = _COMMON.get(name, (_metavar(key), ""))
+        switch = {"nargs": "?", "const": "yes"} if key.field.type is bool else {}
+        first, *others = (*SHORT_FLAGS.get(name, ()), key.flag)
+        add(name, first, metavar=metavar, text=text, **switch)
+        if others:
+            add(name, *others, metavar=metavar, text="")
+
+
+def _metavar(key: Key) -> str:
+    if key.field.type is bool:
+        return "yes|no"
+    if key.field.type is int:
+        return "SIZE" if key.is_size else "TIME" if key.time_unit else "N"
+    if key.field.name.endswith(("listen", "advertise", "announce")):
+        return "HOST:PORT"
+    return "PATH" if key.is_path else "TEXT"
+
+
+def _all_flags() -> str:
+    """Return all flags with their defaults, by section."""
+    width = min(shutil.get_terminal_size().columns, 120) - 2
+    parts = [textwrap.fill(f"{RULE} --example-config and `man respraft` explain them all:", width)]
+    for section in SECTIONS:
+        flags = [
+            f"{key.flag} {_default_of(key) or _metavar(key)}".replace(" ", "\0")
+            for key in KEYS.values()
+            if key.section == section
+        ]
+        lines = textwrap.wrap("   ".join(flags), width - 2, break_on_hyphens=False, break_long_words=False)
+        parts.append("\n".join("  " + line.replace("\0", " ") for line in lines))
+    return "\n\n".join(parts)

@@ -1,0 +1,126 @@
+"""The defaults that depend on other keys: the addresses, and whether a node founds a cluster."""
+
+import contextlib
+import fcntl
+import ipaddress
+import socket
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from respraft.config.keys import BIND, PORT
+from respraft.config.schema import REQUIRED, MemberConfig
+from respraft.config.values import PORT_MAX, ConfigError, check_address, is_loopback, parse_address
+
+DATA_DIR: Final = Path("respraft-data")
+CLUSTER_ID: Final = "respraft"
+HOST: Final = "127.0.0.1"
+CLIENT_PORT: Final = 6379
+
+PEER_OFFSET: Final = 100
+HTTP_OFFSET: Final = 200
+"""How far these ports are above the client port."""
+
+NOTES: Final = {
+    "node.data_dir": "--dir sets another directory",
+    "client.listen": f"{PORT} and {BIND} set another address for clients",
+    "peer.listen": f"By default, the peer port is {PEER_OFFSET} above {PORT}; --peer-listen sets another one",
+    "http.listen": f"By default, the HTTP port is {HTTP_OFFSET} above {PORT}; --http-listen sets another one",
+}
+"""For errors about keys that nobody has set."""
+
+_SIOCGIFADDR: Final = 0x8915
+"""Asks Linux for the IPv4 address of an interface."""
+
+
+def address_of(host: str, port: int) -> str:
+    """Return `host:port`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
+
+
+def completed(given: Mapping[str, Any], host: str, port: int, *, waits: bool) -> dict[str, Any]:
+    """Return the values with those defaults that the schema does not have. Raises ConfigError.
+
+    Args:
+        given: The values that somebody has set, by their keys.
+        host: Replaces the host of `client.listen`, unless it is "".
+        port: Replaces its port, unless it is 0.
+        waits: The file sets `peer.listen`, as all files for releases up to 0.2.0 do.
+    """
+    values: dict[str, Any] = {"node.data_dir": DATA_DIR, **given}
+    members: tuple[MemberConfig, ...] = values.get("cluster.members", ())
+    own = next((member for member in members if member.id == values.get("node.id")), None)
+    has_others = bool(members or values.get("cluster.join"))
+    values["cluster.init"] = not has_others and values.get("cluster.init", not waits)
+    if members and not values.get("cluster.id"):
+        values["cluster.id"] = CLUSTER_ID
+
+    listen = values.get("client.listen") or (own.client if own else address_of(HOST, CLIENT_PORT))
+    check_address("client.listen", listen)
+    host, port = host or parse_address(listen)[0], port or parse_address(listen)[1]
+    values["client.listen"] = address_of(host, port)
+    local_host = host if is_loopback(host) else HOST
+    if "peer.listen" not in values and own is not None:
+        as_listed = host == parse_address(own.client)[0]
+        values["peer.listen"] = own.peer if as_listed else address_of(host, parse_address(own.peer)[1])
+    elif "peer.listen" not in values:
+        is_open = has_others or _may_open_peer_port(values)
+        values["peer.listen"] = _above("peer.listen", host if is_open else local_host, port, PEER_OFFSET)
+    if "http.listen" not in values:
+        values["http.listen"] = _above("http.listen", local_host, port, HTTP_OFFSET)
+    if not members and not waits:
+        _announce(values)
+    return values
+
+
+def _may_open_peer_port(values: Mapping[str, Any]) -> bool:
+    proved = values.get("cluster.secret") or values.get("peer.tls") == REQUIRED
+    return bool(proved or values.get("peer.trust_network"))
+
+
+def _above(key: str, host: str, client_port: int, offset: int) -> str:
+    if client_port + offset > PORT_MAX:
+        raise ConfigError(f"client.listen has the port {client_port}, so {key} cannot be {offset} above it")
+    return address_of(host, client_port + offset)
+
+
+def _announce(values: dict[str, Any]) -> None:
+    """Choose the address that others get for a port that listens on all addresses."""
+    for section in ("client", "peer"):
+        check_address(f"{section}.listen", values[f"{section}.listen"])
+        host, port = parse_address(values[f"{section}.listen"])
+        is_told = values.get(f"{section}.announce") or values.get(f"{section}.advertise")
+        if host in ("0.0.0.0", "::") and not is_told:
+            serves_others = (
+                section == "peer" or values.get("client.requirepass") or values.get("client.trust_network")
+            )
+            find, loopback = (_own_ipv6, "::1") if host == "::" else (_own_ipv4, HOST)
+            values[f"{section}.announce"] = address_of((serves_others and find()) or loopback, port)
+
+
+def _own_ipv4() -> str:
+    """Return the address of the interface with the default route, or of another one; "" if there is none."""
+    names = [name for name, destination, *_ in _rows("route") if destination == "00000000"]
+    with contextlib.suppress(OSError):
+        names += [name for _, name in socket.if_nameindex()]
+    for name in names:
+        with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as asking:
+            host = socket.inet_ntoa(fcntl.ioctl(asking, _SIOCGIFADDR, name.encode().ljust(40, b"\0"))[20:24])
+            if not is_loopback(host):
+                return host
+    return ""
+
+
+def _own_ipv6() -> str:
+    """Return an address with global scope; "" if there is none."""
+    found = (digits for digits, _, _, scope, *_ in _rows("if_inet6") if scope == "00")
+    return next((str(ipaddress.IPv6Address(int(digits, 16))) for digits in found), "")
+
+
+def _rows(table: str) -> list[list[str]]:
+    """Return the words of each line in a network table of the kernel."""
+    try:
+        text = Path("/proc/net", table).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return []
+    return [line.split() for line in text.splitlines()]
