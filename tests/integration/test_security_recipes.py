@@ -27,8 +27,8 @@ pytestmark = pytest.mark.requires_tool("openssl")
 
 WITHOUT_KEY_USAGE: Final = """
 ec="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -noenc"
-openssl req -x509 $ec -subj "/CN=respraft nodes" -keyout ca.key -out ca.pem
-openssl req -x509 $ec -subj "/CN=node-1" -CA ca.pem -CAkey ca.key -addext "subjectAltName=IP:10.0.0.1" \
+openssl req -x509 $ec -subj "/CN=respraft nodes" -keyout authority.key -out authority.pem
+openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key -addext "subjectAltName=IP:10.0.0.1" \
     -addext "basicConstraints=critical,CA:FALSE" -keyout node.key -out node.pem
 """
 
@@ -105,7 +105,7 @@ def test_a_ca_without_key_usage_serves_nodes_and_can_be_signed_again(tmp_path: P
             key_file=f"{tmp_path}/node.key",
             ca_file=f"{tmp_path}/{name}",
         )
-        for name in ("ca.pem", "authority.pem")
+        for name in ("authority.pem", "authority-new.pem")
     )
     shake_hands(old, strict=False)
     with pytest.raises(ssl.SSLCertVerificationError, match="key usage"):
@@ -149,7 +149,7 @@ def test_a_secret_is_added_and_removed_under_writes(make_cluster: ClusterFactory
     counts: list[int] = []
     restart_each(cluster, counts, optional)
     assert "cluster.secret_optional is true, so this node accepts peers" in cluster.log_text(1)
-    assert "accepted node 2 at 127.0.0.1 without the cluster secret" in cluster.log_text(1)
+    assert "accepted node 3 at 127.0.0.1 without the cluster secret" in cluster.log_text(1)
     restart_each(cluster, counts, {"secret_file": optional["secret_file"]})
 
     cluster.stop(1)
