@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import Final
 
@@ -195,19 +195,29 @@ async def _run(
             config.client.listen,
         )
         for each in waits:
-            undo.callback(asyncio.create_task(each.run()).cancel)
+            _in_background(each.run(), undo)
         if note is not None:
-            coming_back = asyncio.create_task(join.rejoin(node, note, settings))
-            undo.callback(coming_back.cancel)
+            _in_background(join.rejoin(node, note, settings), undo)
         if others := noted(config.node.data_dir):
-            regrouping = asyncio.create_task(regroup(node, server.cluster, others))
-            undo.callback(regrouping.cancel)
+            _in_background(regroup(node, server.cluster, others), undo)
         await stop.wait()
         _log.info("stopping")
         await node.hand_over()
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
     return EXIT_OK if EXIT_OK in statuses else _AGAIN
+
+
+def _in_background(work: Coroutine[None, None, None], undo: contextlib.AsyncExitStack) -> None:
+    """Run `work` until it ends or the node stops. An error goes to `on_loop_error` at once."""
+
+    def ended(task: asyncio.Task[None]) -> None:
+        if not task.cancelled():
+            task.result()
+
+    running = asyncio.create_task(work)
+    running.add_done_callback(ended)
+    undo.callback(running.cancel)
 
 
 def _readiness(replica: Replica, waits: list[AutoJoin | Announcer]) -> tuple[bool, str]:

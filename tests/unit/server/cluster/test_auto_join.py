@@ -1,0 +1,128 @@
+"""What a node with `cluster.join` asks for, and which addresses a member announces."""
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from respraft.config.loader import parse
+from respraft.raft.configuration import Configuration, Member
+from respraft.resp.errors import ReplyError
+from respraft.server.cluster import auto_join, join
+from respraft.server.cluster.announce import Addresses, changed_addresses
+from respraft.server.cluster.auto_join import Dropped, SelfJoining
+
+PEER, CLIENT = "127.0.0.1:7102", "127.0.0.1:7002"
+SETTINGS = f"""
+[node]
+id = 2
+data_dir = "DIR"
+[client]
+listen = "{CLIENT}"
+[peer]
+listen = "{PEER}"
+[http]
+listen = "127.0.0.1:7202"
+[cluster]
+id = "test"
+join = ["127.0.0.1:7001"]
+"""
+
+
+class EmptyNode:
+    """Node 2 without data, and a member that gives it prepared replies."""
+
+    def __init__(self, directory: Path, members: list[list[Any]], replies: list[str]) -> None:
+        self.config = parse(SETTINGS.replace("DIR", str(directory)))
+        self.node_id, self.cluster_id, self.certificates, self.term = 2, "test", None, 0
+        self.log_store = SimpleNamespace(identity=lambda: SimpleNamespace(replaces=0, incarnation=0xAB))
+        self.replica = self
+        self.asked: list[str] = []
+        self._members, self._replies = members, replies
+
+    def status(self) -> Any:
+        added = Configuration((Member(self.node_id, PEER, CLIENT, 0xAB, voter=True),))
+        raft = SimpleNamespace(last_index=0, term=self.term)
+        return SimpleNamespace(
+            raft=raft, applied_configuration=None if self._replies else added, removed=False
+        )
+
+    def adopt(self, node_id: int, cluster_id: str, *, replaces: int) -> None:
+        assert replaces == 2, "later starts must accept the id in the settings"
+        self.node_id = node_id
+
+    def contact(self, members: dict[int, str]) -> None:
+        pass
+
+    async def ask(self, address: str, *words: str, **login: object) -> Any:
+        if words == ("RAFT.STATUS",):
+            cluster = [b"cluster_id", b"test", b"state", b"up", b"leader_id", 1, b"next_node_id", 5]
+            return [*cluster, b"members", self._members]
+        self.asked.append(" ".join(words[1:]).replace(f" {PEER} {CLIENT} INCARNATION ab", ""))
+        if (code := self._replies.pop(0)) != "OK":
+            raise ReplyError(code, "refused")
+        return b"OK"
+
+    def join(self, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+        for module in (join, auto_join):
+            monkeypatch.setattr(module, "ask", self.ask)
+        monkeypatch.setattr(join, "RETRY_S", 0)
+        asyncio.run(SelfJoining(cast(Any, self)).join())
+        return self.asked
+
+
+def row(node_id: int, peer: str, *, voter: bool = True) -> list[Any]:
+    becoming = None if voter else b"voter"
+    return [b"id", node_id, b"peer", peer.encode(), b"voter", voter, b"becoming", becoming, b"connected", 0]
+
+
+def test_a_node_gives_up_its_id_only_when_the_leader_refuses_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert EmptyNode(tmp_path, [row(2, PEER)], ["OK"]).join(monkeypatch) == ["ADD 2"]
+    assert EmptyNode(tmp_path, [row(2, PEER)], ["IDUSED", "OK"]).join(monkeypatch)[1] == "ADD 5 REPLACES 2"
+
+
+def test_a_node_does_not_replace_the_member_that_has_its_id_at_another_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = EmptyNode(tmp_path, [row(2, "127.0.0.1:7109")], ["IDUSED", "OK"])
+    with pytest.raises(ReplyError, match="Leave node.id out"):
+        node.join(monkeypatch)
+    assert node.asked == ["ADD 2"]
+
+
+def test_a_replacement_that_was_lost_while_it_caught_up_is_withdrawn(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    members = [row(2, PEER), row(3, "127.0.0.1:7103", voter=False), row(4, PEER, voter=False)]
+    node = EmptyNode(tmp_path, members, ["IDUSED", "INPROG", "OK", "OK"])
+    assert node.join(monkeypatch)[1:] == ["ADD 5 REPLACES 2", "REMOVE 4", "ADD 5 REPLACES 2"]
+
+
+def test_a_node_that_is_removed_while_it_waits_for_a_snapshot_stays_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = EmptyNode(tmp_path, [row(1, "127.0.0.1:7101")], ["IDUSED", "OK"])
+    node.term = 3
+    with pytest.raises(Dropped):
+        node.join(monkeypatch)
+
+
+def test_a_member_announces_only_what_has_changed_in_its_settings() -> None:
+    plain = parse(SETTINGS)
+    announcing = parse(SETTINGS.replace("[client]", '[client]\nannounce = "public:1"'))
+    on_all_addresses = parse(SETTINGS.replace(CLIENT, "0.0.0.0:7002"))
+    before = Addresses(PEER, CLIENT)
+    for config, noted, changed in (
+        (plain, None, Addresses()),
+        (plain, before, Addresses()),
+        (plain, Addresses("127.0.0.1:1", CLIENT), Addresses(peer=PEER)),
+        (announcing, None, Addresses(client="public:1")),
+        (announcing, before, Addresses(client="public:1")),
+        (announcing, Addresses(PEER, "public:1"), Addresses()),
+        (on_all_addresses, before, Addresses()),
+    ):
+        assert changed_addresses(config, noted) == changed
