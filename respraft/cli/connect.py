@@ -12,7 +12,7 @@ from msgspec import structs
 
 from respraft.cli.connection_options import address_words
 from respraft.cli.output import warn
-from respraft.config.secrets import read_secret
+from respraft.config.secrets import read_secrets
 from respraft.config.values import ConfigError
 from respraft.net.client import (
     CONNECT_S,
@@ -22,6 +22,7 @@ from respraft.net.client import (
     ServerFailed,
     ServerRefused,
     client_context,
+    fields_of,
     server_at,
 )
 from respraft.net.url import PORT_MAX, Url, is_ip_address, parse_urls
@@ -51,7 +52,7 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
     if arguments.socket == "":
         raise ConfigError("-s is empty. Name the path of a Unix socket")
     urls = [_with_options(url, arguments) for url in _urls_of(arguments, has_files=has_files)]
-    password = "" if all(url.password for url in urls) else _password_of(arguments)
+    password, as_saved = ("", "") if all(url.password for url in urls) else _password_of(arguments)
     files = {
         "--cacert": arguments.cacert,
         "--cert": arguments.cert,
@@ -63,6 +64,7 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
     return [
         structs.replace(
             server_at(url, user=arguments.user, password=password),
+            password_as_saved="" if url.password else as_saved,
             tls=tls or url.tls,
             tls_context=context,
             tls_name=arguments.sni or "",
@@ -74,9 +76,9 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
 def sources_of(arguments: argparse.Namespace) -> list[Server]:
     """Return the servers that SOURCE of `import` names. They never get the password of the cluster."""
     urls = parse_urls(arguments.source)
-    password = ""
+    password = as_saved = ""
     if arguments.source_password_file is not None:
-        password = read_secret("--source-password-file", arguments.source_password_file)
+        password, as_saved = _password_in("--source-password-file", arguments.source_password_file)
         urls = [replace(url, password="") for url in urls]
     files = {
         "--source-ca": arguments.source_ca,
@@ -87,7 +89,12 @@ def sources_of(arguments: argparse.Namespace) -> list[Server]:
         raise ConfigError("certificates for the source need rediss://")
     context = _context(files) if any(files.values()) else None
     return [
-        structs.replace(server_at(url, password=password), tls_context=context, hints=_SOURCE_HINTS)
+        structs.replace(
+            server_at(url, password=password),
+            password_as_saved=as_saved,
+            tls_context=context,
+            hints=_SOURCE_HINTS,
+        )
         for url in urls
     ]
 
@@ -133,6 +140,8 @@ def raft_status(connection: Connection) -> dict[str, Any]:
     status = connection.raft_status()
     if not status["members"]:
         raise no_member(connection.server)
+    if status["node_id"] not in [fields_of(member)["id"] for member in status["members"]]:
+        raise ServerFailed(f"the node at {connection.server.address} is no member. Name another node")
     return status
 
 
@@ -168,12 +177,18 @@ def _with_options(url: Url, arguments: argparse.Namespace) -> Url:
     return replace(url, port=url.port or arguments.port, database=database)
 
 
-def _password_of(arguments: argparse.Namespace) -> str:
+def _password_of(arguments: argparse.Namespace) -> tuple[str, str]:
     if arguments.password is not None:
-        return str(arguments.password)
+        return arguments.password, ""
     if arguments.password_file is not None:
-        return read_secret("--password-file", arguments.password_file)
-    return os.environ.get(PASSWORD_VARIABLE, "")
+        return _password_in("--password-file", arguments.password_file)
+    return os.environ.get(PASSWORD_VARIABLE, ""), ""
+
+
+def _password_in(option: str, path: Path) -> tuple[str, str]:
+    """Return the password in a file, and its form with a BOM or blanks if it has one."""
+    found = read_secrets(option, path, 1)
+    return found.lines[0], found.raw[0] if found.raw else ""
 
 
 def _context(files: dict[str, Path | None], *, insecure: bool = False) -> ssl.SSLContext:

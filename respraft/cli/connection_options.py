@@ -28,7 +28,7 @@ class ToolParser(Parser):
         """Parse the options first, so that a missing ADDRESS is known only when all words were seen."""
         if self._is_parsing:  # Some versions of argparse come back here for each of their two passes.
             return argparse.ArgumentParser.parse_known_args(self, args, namespace)
-        self._words = _with_joined_password(args)
+        self._words = _unambiguous(args)
         self._is_parsing = True
         try:
             return self.parse_known_intermixed_args(self._words, namespace)
@@ -62,15 +62,19 @@ class _Password(argparse.Action):
             namespace.password = values
 
 
-def _with_joined_password(words: list[str]) -> list[str]:
-    """Return the words with `-a=PASSWORD` for `-a PASSWORD`, because a password may begin with a hyphen."""
-    joined: list[str] = []
+def _unambiguous(words: list[str]) -> list[str]:
+    """Return the words in a form in which argparse takes no password or file for an option."""
+    result: list[str] = []
     for word in words:
-        if joined and joined[-1] in ("-a", "--pass", "--password") and word.startswith("-") and word != "--":
-            joined[-1] += f"={word}"
+        if word in ("-", "--") or not word.startswith("-"):
+            result.append(word)
+        elif "--" in result:  # The first of its two passes may drop the `--`.
+            result.append(f"./{word}")
+        elif result and result[-1] in ("-a", "--pass", "--password"):
+            result[-1] += f"={word}"
         else:
-            joined.append(word)
-    return joined
+            result.append(word)
+    return result
 
 
 def add_tool(commands: Any, name: str, *, summary: str, description: str) -> argparse.ArgumentParser:

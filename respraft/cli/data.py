@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
+from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
 from respraft.cli.output import Failed, add_json, print_json, run_tool, say, warn
 from respraft.cli.parser import file_name
@@ -74,9 +75,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "cluster with this data.",
     )
     restore.add_argument("file", type=file_name, metavar="FILE", help="the backup; - is standard input")
-    restore.add_argument(
-        "--config", type=file_name, required=True, metavar="FILE", help="the node's TOML file"
-    )
+    settings.add_to_tool(restore, first_file=False)
     restore.set_defaults(run=_restore)
 
     verify = commands.add_parser(
@@ -223,10 +222,11 @@ def _restore(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import opened
     from respraft.backup.restore import check_empty, restore
     from respraft.cli.progress import shown
-    from respraft.config.loader import load
     from respraft.node.preflight import check_data_dir
 
-    config = load(arguments.config)
+    config = settings.configuration(arguments)
+    for warning in config.warnings:
+        warn(f"warning: {warning}")
     check_data_dir(config)
     check_empty(config.node.data_dir)
     with (
@@ -237,7 +237,13 @@ def _restore(arguments: argparse.Namespace) -> None:
         node = restore(backup, config, advance)
     manifest = backup.manifest
     say(f"Restored the data of cluster {manifest.cluster_id!r} as of {manifest.taken}.")
-    print(f"Next: `respraft server --config {arguments.config}`. This node founds a new cluster.")
+    only_file = arguments.config and not arguments.settings
+    start = (
+        f"`respraft server --config {arguments.config}`"
+        if only_file
+        else "`respraft server`, with the same settings"
+    )
+    say(f"Next: {start}. This node founds a new cluster.")
     others = [str(member.id) for member in config.cluster.members if member.id != node.id]
     if others:
         names = " and ".join(f"node {other}" for other in others)

@@ -24,6 +24,7 @@ from typing import Final
 
 from respraft import version as build
 from respraft.cli import data, inspection, member_options, settings
+from respraft.cli.output import printing
 from respraft.cli.parser import Parser
 from respraft.config import Config, ConfigError, parse_address
 from respraft.config.keys import KEYS
@@ -77,7 +78,8 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _parsed(argv: Sequence[str] | None) -> argparse.Namespace:
     parser = make_parser()
-    arguments, unknown = parser.parse_known_args(argv)
+    with printing():  # The help.
+        arguments, unknown = parser.parse_known_args(argv)
     if "settings" in arguments:
         settings.check_arguments(arguments, unknown)
     elif unknown:
@@ -205,7 +207,9 @@ def _add_rescue_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentP
 def _completion(shell: str) -> int:
     from respraft.cli.completion import script
 
-    print(script(make_parser(), shell))
+    text = script(make_parser(), shell)
+    with printing():
+        print(text)
     return 0
 
 
@@ -276,7 +280,8 @@ def _confirms(what: str, answer: str) -> bool:
 
 def _server(arguments: argparse.Namespace) -> int:
     if arguments.example_config:
-        print(example(), end="")
+        with printing():
+            print(example(), end="")
         return 0
     config = settings.configuration(arguments)
     with naming_origins(config.origins, config.file):
@@ -301,7 +306,8 @@ def _check(config: Config) -> int:
     warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
     for warning in filter(None, warnings):
         print(f"respraft: warning: {warning}", file=sys.stderr)
-    print(effective(config), end="")
+    with printing():
+        print(effective(config), end="")
     return 0
 
 

@@ -34,7 +34,7 @@ _REMEDIES: Final = (
         EXIT_FAILED,
         "A change needs a leader, and so a majority of the voters. `respraft status` says what to do",
     ),
-    ("NOCLUSTER", EXIT_FAILED, "That node is no member. Name another one, or delete its data to add it anew"),
+    ("NOCLUSTER No Raft", EXIT_FAILED, "That node is no member. Name another one"),
     ("TIMEOUT", EXIT_FAILED, f"The change may still happen: {_LOOK} it"),
     ("INPROG", EXIT_FAILED, f"{_LOOK} that change"),
     ("IDUSED", EXIT_WRONG, "Leave out --id, and node.id in the configuration of the new node"),
@@ -176,6 +176,9 @@ def _remove(connection: Connection, status: dict[str, Any], node_id: int, *, for
         time.sleep(POLL_S)
         spare, reason = quorum_after_removal(_members(raft_status(connection)), node_id)
     _change(connection, f"remove node {node_id}", "RAFT.NODE", "REMOVE", node_id)
+    if all(each.id != node_id for each in members):
+        say(f"Node {node_id} is no member any more.")
+        return
     say(f"Removed node {node_id}. Stop it. To use its host again, delete its data directory.")
     if is_guarded and spare <= 0:
         warn(f"the cluster stops if one more voter fails: {reason}. Three running voters survive a failure")
@@ -188,7 +191,7 @@ def _transfer(connection: Connection, status: dict[str, Any], node_id: int | Non
     _change(
         connection, "transfer leadership", "RAFT.TRANSFER_LEADER", *([] if node_id is None else [node_id])
     )
-    leader = node_id or raft_status(connection)["leader_id"]
+    leader = node_id or connection.raft_status()["leader_id"]
     say(f"Node {leader} leads." if leader else "Leadership was transferred.")
 
 

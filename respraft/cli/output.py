@@ -11,7 +11,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -96,11 +96,26 @@ def run_tool(tool: Callable[[argparse.Namespace], int], arguments: argparse.Name
     with contextlib.suppress(OSError):
         if getattr(arguments, "json", False):
             print_failure(text, code)
-    drop_unwritable_output()
+    _drop_unwritable_output()
     return code
 
 
-def drop_unwritable_output() -> None:
+@contextlib.contextmanager
+def printing() -> Iterator[None]:
+    """Run code whose only I/O is to print. If standard output does not take it, exit with one line."""
+    try:
+        try:
+            yield
+        finally:
+            print(end="", flush=True)
+    except OSError as error:
+        with contextlib.suppress(OSError):
+            warn(f"standard output cannot be written: {error.strerror}")
+        _drop_unwritable_output()
+        raise SystemExit(EXIT_FAILED) from error
+
+
+def _drop_unwritable_output() -> None:
     """Drop what stdout and stderr cannot take. Otherwise Python reports it at its exit, with the code 120."""
     for stream in filter(None, (sys.stdout, sys.stderr)):
         try:

@@ -1,6 +1,7 @@
 """The argument parser of all subcommands. Unlike plain argparse, its errors repeat no password."""
 
 import argparse
+import os
 import re
 import sys
 from collections.abc import Sequence
@@ -57,4 +58,4 @@ def file_name(text: str) -> Path:
     """Convert an argument that names a file. It refuses a URL, whose password later errors would show."""
     if re.match(r"\w+:/", text):
         raise argparse.ArgumentTypeError("this must be a file, not a URL")
-    return Path(text)
+    return Path(os.path.expanduser(text))  # noqa: PTH111 (It raises no error.)

@@ -64,6 +64,8 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     """A Unix socket, in place of host and port. It never has TLS."""
     user: str = ""
     password: str = ""
+    password_as_saved: str = ""
+    """A second try: the password with the BOM or the blanks of its file, as a node of 0.2.0 reads it."""
     may_be_open: bool = False
     """Whether a server that has no password is accepted although `password` is set, as by redis-cli."""
     database: int | None = None
@@ -203,6 +205,12 @@ class Connection:
         password = server.password
         if password and isinstance(reply := self._greet(server.login), ServerError):
             is_open = "without any password configured" in str(reply) or "no password is set" in str(reply)
+            if not is_open and server.password_as_saved:
+                self.server = msgspec.structs.replace(
+                    server, password=server.password_as_saved, password_as_saved=""
+                )
+                self._log_in()
+                return
             if not (is_open and server.may_be_open):
                 raise self._refused("the password", reply)
             password = ""
@@ -224,14 +232,14 @@ class Connection:
             raise
         except ServerFailed as error:
             if isinstance(error.__cause__, TimeoutError):
-                raise
+                raise ServerFailed(f"{error}. It hangs, or this is not a client port") from error
             raise ServerFailed(f"{error}. {self._hint()}") from error
 
     def _hint(self) -> str:
         server = self.server
         if server.tls and not server.path:
             options = server.hints["certificate"]
-            return f"If it verifies clients, name a certificate that it trusts with {options}"
+            return f"Check the port. If it verifies clients, name a certificate that it trusts with {options}"
         return f"Check that this is a client port. If it uses TLS, write rediss://{server.hints['tls']}"
 
     def _no_redis(self) -> WrongServer:

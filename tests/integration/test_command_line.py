@@ -69,6 +69,8 @@ def test_data_moves_with_a_client_certificate(locked: Locked, tmp_path: Path) ->
         locked.said("backup", f"{LOOPBACK}:{free_ports(1)[0]}", locked.url, backup)
         verified = json.loads(in_process("verify", backup, "--json").stdout)
         assert (verified["valid"], verified["keys"], verified["cluster_id"]) == (True, 1, "test")
+        assert in_process("restore", backup, "--dir", tmp_path / "restored").returncode == 0
+        assert (tmp_path / "restored/raft").is_dir()
         assert "copies all databases" in locked.said("export", f"{locked.url}/3", dump)
         client.flushall()
         assert "no difference" in done("import", dump, "-u", locked.url, "--verify-after", *locked.options)

@@ -12,7 +12,7 @@ from threading import Thread
 import pytest
 from rich.console import Console
 
-from respraft.cli.connect import servers_of
+from respraft.cli.connect import reach, servers_of
 from respraft.cli.main import main, make_parser
 from respraft.cli.member import Member, quorum_after_removal
 from respraft.cli.progress import counted
@@ -65,6 +65,7 @@ def answering(*replies: bytes) -> Iterator[str]:
         ("status a:1,b:2 --json c:3", "a:1 b:2 c:3"),
         ("backup file", "127.0.0.1:6379"),
         ("backup a:1 --stale file", "a:1"),
+        ("backup -- a:1 -file", "a:1"),
         ("export -h a file", "a:6379"),
         ("import file --verify a:1,b:2", "a:1 b:2"),
         ("member remove a:1 b:2 3", "a:1 b:2"),
@@ -161,6 +162,13 @@ def test_a_wrong_server_is_named_in_one_line_and_in_json(replies: list[bytes], c
     assert ended.returncode == json.loads(ended.stdout)["exit_code"] == code
 
 
+def test_a_password_file_with_a_bom_also_opens_a_node_that_takes_the_bom_for_a_part(tmp_path: Path) -> None:
+    (tmp_path / "file").write_text("\ufeffsecret\n", encoding="utf-8")
+    with answering(b"-WRONGPASS\r\n", b"+OK\r\n", b"+PONG\r\n") as address:
+        servers = named(f"status {address} --password-file {tmp_path}/file")
+        assert (servers[0].password, reach(servers).password) == ("secret", "\ufeffsecret")
+
+
 def test_tls_to_a_port_without_it_is_named() -> None:
     with answering(b"-ERR unknown command\r\n") as address:
         assert "Check the port, and that it uses TLS" in in_process("bigkeys", address, "--tls").stderr
@@ -180,6 +188,17 @@ def test_a_closed_pipe_is_a_failure_of_one_line(
         patch.setattr(sys, "stdout", pipe)
         assert main(["bigkeys", address, "--json"]) == 1
     assert capsys.readouterr().err.endswith("respraft: standard output was closed before all was written\n")
+
+
+@pytest.mark.parametrize("line", ["status --help", "completion bash"])
+def test_a_full_disk_under_the_help_is_a_failure_of_one_line(
+    line: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with Path("/dev/full").open("w") as full, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", full)
+        with pytest.raises(SystemExit, match="1"):
+            main(line.split())
+    assert capsys.readouterr().err == "respraft: standard output cannot be written: No space left on device\n"
 
 
 def test_text_of_a_server_stays_text_in_tables_and_progress_bars(capsys: pytest.CaptureFixture[str]) -> None:
