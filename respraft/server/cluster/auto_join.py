@@ -51,7 +51,7 @@ _log: Final = logging.getLogger("respraft.server")
 
 
 class NoCluster(ReplyError):
-    """No node that has ever been a member answers."""
+    """No node that has ever been a member answers, and none is silent that might be one."""
 
 
 class Dropped(Exception):
@@ -76,6 +76,7 @@ class SelfJoining(Joining):
         """Ask all addresses at once, and return the first member that knows a leader."""
         errors: list[str] = []
         others: list[str] = []
+        self._timed_out = False
         asking = [asyncio.create_task(self._ask_all_of(name, errors)) for name in self._addresses]
         try:
             for answers in asyncio.as_completed(asking):
@@ -100,7 +101,7 @@ class SelfJoining(Joining):
                 f"{text}. One has answered before, so this node forms no new cluster. If all data is lost, "
                 f"delete {self._seen} and restart this node",
             )
-        raise NoCluster("ERR", text)
+        raise ReplyError("CLUSTERDOWN", text) if self._timed_out else NoCluster("ERR", text)
 
     def _note_cluster(self) -> None:
         """Remember that a cluster exists, if this is the node that would form one."""
@@ -207,6 +208,8 @@ class AutoJoin:
             watching.cancel()
         if is_out and self._node.config.cluster.rejoin_after_removal:
             await self._come_back()
+        elif not is_out:
+            await self._warn_of_own_cluster()
 
     async def _join(self) -> None:
         node, joining = self._node, None
@@ -241,6 +244,22 @@ class AutoJoin:
                 return True
             await asyncio.sleep(LOOK_S)
         return False
+
+    async def _warn_of_own_cluster(self) -> None:
+        """A node that was once started without `cluster.join` has founded a cluster, and never joins."""
+        node = self._node
+        configuration = node.replica.status().applied_configuration
+        if configuration is None or configuration.ids() != {node.node_id}:
+            return
+        with contextlib.suppress(ReplyError):
+            address, status = await SelfJoining(node).ask_a_member()
+            if status.get(b"cluster_id") != node.cluster_id.encode():
+                _log.warning(
+                    "this node does not join the cluster at %s, because it is a cluster of its own. To join, "
+                    "it needs an empty data directory in place of %s",
+                    address,
+                    node.config.node.data_dir,
+                )
 
     async def _come_back(self) -> None:
         """Give the data up, but only for a cluster that works. Otherwise it may be the best that is left."""

@@ -36,7 +36,7 @@ from respraft.node.node import ConsensusNode
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.resp.errors import ReplyError
-from respraft.server.cluster.node_client import NoAnswer, ask, fields_of, login_of
+from respraft.server.cluster.node_client import CannotConnect, NoAnswer, ask, fields_of, login_of
 from respraft.server.runtime.refusals import ID_USED, UNREACHABLE
 from respraft.storage.rejoin import Rejoin, check_rejoin, read_rejoin, remove_rejoin
 
@@ -190,6 +190,7 @@ class Joining:
         self._peer, self._client = own_addresses(node)
         self._tried_elsewhere = False
         self._logged = ""
+        self._timed_out = False  # A node has accepted a connection, and has not told its status in time.
 
     def _check_may_join(self) -> None:
         """Raise ReplyError if this node is or was a member. An uncommitted change does not count."""
@@ -303,6 +304,9 @@ class Joining:
             errors.append(f"{address}: this node belongs to no cluster")
         except NoAnswer as error:
             errors.append(str(error))
+            self._timed_out |= isinstance(error.__cause__, TimeoutError) and not isinstance(
+                error, CannotConnect
+            )
         except ReplyError as error:
             errors.append(f"{address}: {error.text}")
         except (TypeError, ValueError, KeyError):

@@ -12,7 +12,8 @@ from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster import auto_join, join
 from respraft.server.cluster.announce import Addresses, changed_addresses
-from respraft.server.cluster.auto_join import Dropped, SelfJoining
+from respraft.server.cluster.auto_join import Dropped, NoCluster, SelfJoining
+from respraft.server.cluster.node_client import CannotConnect, NoAnswer
 
 PEER, CLIENT = "127.0.0.1:7102", "127.0.0.1:7002"
 SETTINGS = f"""
@@ -126,3 +127,16 @@ def test_a_member_announces_only_what_has_changed_in_its_settings() -> None:
         (on_all_addresses, before, Addresses()),
     ):
         assert changed_addresses(config, noted) == changed
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_silent_node_may_have_a_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_silent: bool
+) -> None:
+    async def ask(address: str, *words: str, **login: object) -> Any:
+        raise (NoAnswer if is_silent else CannotConnect)(address) from TimeoutError()
+
+    monkeypatch.setattr(join, "ask", ask)
+    with pytest.raises(ReplyError, match="no member of a cluster answers") as error:
+        asyncio.run(SelfJoining(cast(Any, EmptyNode(tmp_path, [], []))).ask_a_member())
+    assert isinstance(error.value, NoCluster) != is_silent
