@@ -29,6 +29,7 @@ class JoiningNode:
             cluster=SimpleNamespace(id="", members=()),
             client=SimpleNamespace(requirepass="pa55", tls=""),
             announced=(US.peer, US.client),
+            raw_password="",
         )
         self.log_store = SimpleNamespace(
             identity=lambda: SimpleNamespace(replaces=2, incarnation=US.incarnation)
@@ -52,7 +53,7 @@ def join(node: JoiningNode, monkeypatch: pytest.MonkeyPatch, added: list[Configu
     """
     asked = 0
 
-    async def ask(address: str, *words: str, timeout_s: float, password: str, tls: object) -> Any:
+    async def ask(address: str, *words: str, password: str, **login: object) -> Any:
         nonlocal asked
         assert password == "pa55"
         if words == ("RAFT.STATUS",):
