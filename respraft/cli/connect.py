@@ -12,7 +12,7 @@ from msgspec import structs
 
 from respraft.cli.connection_options import address_words
 from respraft.cli.output import warn
-from respraft.config.secrets import read_secrets
+from respraft.config.secrets import read_password
 from respraft.config.values import ConfigError
 from respraft.net.client import (
     CONNECT_S,
@@ -78,7 +78,7 @@ def sources_of(arguments: argparse.Namespace) -> list[Server]:
     urls = parse_urls(arguments.source)
     password = as_saved = ""
     if arguments.source_password_file is not None:
-        password, as_saved = _password_in("--source-password-file", arguments.source_password_file)
+        password, as_saved = read_password("--source-password-file", arguments.source_password_file)
         urls = [replace(url, password="") for url in urls]
     files = {
         "--source-ca": arguments.source_ca,
@@ -181,14 +181,8 @@ def _password_of(arguments: argparse.Namespace) -> tuple[str, str]:
     if arguments.password is not None:
         return arguments.password, ""
     if arguments.password_file is not None:
-        return _password_in("--password-file", arguments.password_file)
+        return read_password("--password-file", arguments.password_file)
     return os.environ.get(PASSWORD_VARIABLE, ""), ""
-
-
-def _password_in(option: str, path: Path) -> tuple[str, str]:
-    """Return the password in a file, and its form with a BOM or blanks if it has one."""
-    found = read_secrets(option, path, 1)
-    return found.lines[0], found.raw[0] if found.raw else ""
 
 
 def _context(files: dict[str, Path | None], *, insecure: bool = False) -> ssl.SSLContext:

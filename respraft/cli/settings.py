@@ -5,6 +5,7 @@
 
 import argparse
 import os
+import shlex
 import shutil
 import textwrap
 from collections.abc import Iterator, Sequence
@@ -50,6 +51,8 @@ examples:
       --cluster-secret-file FILE \\
       --client-requirepass-file FILE                 one of three hosts
 """
+
+_COLUMN_WIDTH: Final = 39
 
 _FILE_FLAGS: Final = ("--config", "-c")
 _OTHER_FILE_FLAGS: Final = ("--config-file", "--conf")
@@ -145,7 +148,7 @@ def _default_of(key: Key) -> str:
     if isinstance(default, int) and default:
         size = size_with_unit(default).replace(" ", "").replace("iB", "b").lower() if key.is_size else ""
         return size or f"{default}{key.time_unit}"
-    return str(default)
+    return shlex.quote(str(default)) if default != "" else ""
 
 
 def configuration(arguments: argparse.Namespace) -> Config:
@@ -194,10 +197,9 @@ def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
         key = KEYS[name]
         metavar, text = _COMMON.get(name, (_metavar(key), ""))
         switch = {"nargs": "?", "const": "yes"} if key.field.type is bool else {}
-        first, *others = (*SHORT_FLAGS.get(name, ()), key.flag)
-        add(name, first, metavar=metavar, text=text, **switch)
-        if others:
-            add(name, *others, metavar=metavar, text="")
+        if name in SHORT_FLAGS:
+            add(name, *SHORT_FLAGS[name], metavar=metavar, text=text)
+        add(name, key.flag, metavar=metavar, text="" if name in SHORT_FLAGS else text, **switch)
 
 
 def _metavar(key: Key) -> str:
@@ -205,7 +207,7 @@ def _metavar(key: Key) -> str:
         return "yes|no"
     if key.field.type is int:
         return "SIZE" if key.is_size else "TIME" if key.time_unit else "N"
-    if key.field.name.endswith(("listen", "advertise", "announce")):
+    if key.field.name.endswith(("listen", "advertise", "announce", "join")):
         return "HOST:PORT"
     return "PATH" if key.is_path else "TEXT"
 
@@ -213,13 +215,12 @@ def _metavar(key: Key) -> str:
 def _all_flags() -> str:
     """Return all flags with their defaults, by section."""
     width = min(shutil.get_terminal_size().columns, 120) - 2
-    parts = [textwrap.fill(f"{RULE} --example-config and `man respraft` explain them all:", width)]
+    columns = max(1, width // _COLUMN_WIDTH)
+    lines = textwrap.wrap(f"{RULE} --example-config and `man respraft` explain each setting.", width)
+    lines += ["", "all settings, with their defaults:"]
     for section in SECTIONS:
-        flags = [
-            f"{key.flag} {_default_of(key) or _metavar(key)}".replace(" ", "\0")
-            for key in KEYS.values()
-            if key.section == section
-        ]
-        lines = textwrap.wrap("   ".join(flags), width - 2, break_on_hyphens=False, break_long_words=False)
-        parts.append("\n".join("  " + line.replace("\0", " ") for line in lines))
-    return "\n\n".join(parts)
+        keys = [key for key in KEYS.values() if key.section == section]
+        cells = [f"  {key.flag} {_default_of(key) or _metavar(key)}".ljust(_COLUMN_WIDTH) for key in keys]
+        lines += ["".join(cells[at : at + columns]).rstrip() for at in range(0, len(cells), columns)]
+        lines.append("")
+    return "\n".join(lines).rstrip()

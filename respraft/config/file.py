@@ -77,6 +77,8 @@ def _remedy(text: str, error: tomllib.TOMLDecodeError) -> str:
     if strange := _STRANGE.search(line):
         name = unicodedata.name(strange[0], "a control character").lower()
         return f". The line has U+{ord(strange[0]):04X} ({name}): type it again, with plain quotes and spaces"
+    if line.startswith("```"):
+        return ". Remove the lines with ```, which belong to Markdown"
     if "\\" in line and '"' in line:
         return ". Put a value with a backslash in single quotes"
     if re.search(r"(?:^|\s)(?:;|//)", line):

@@ -84,6 +84,8 @@ def _configure(
     variables, misspelt = of_environment(environment)
     warnings += misspelt
     given = _merged({key: Given(value, name) for key, value in in_file.items()}, variables, flags)
+    if path is not None and not given:  # A failed copy must not make a member found a new cluster.
+        raise ConfigError(f"{path}: has no settings. To run a node with the defaults, name no file")
     host, port = given.pop(BIND, None), given.pop(PORT, None)
     origins = {key: each.origin for key, each in given.items()}
     if parts := [each.origin for each in (given.get("client.listen"), host, port) if each is not None]:

@@ -23,7 +23,7 @@ def unknown_key(section: str, name: str) -> str:
         return f"{said}; {name} belongs under {' or '.join(homes)}"
     if remark := remark_on(_plain(name)):
         return f"{said}; {remark}"
-    if not section and _plain(name) not in COUNTERPARTS:
+    if not section:
         for similar in difflib.get_close_matches(name.lower(), SECTIONS, n=1, cutoff=_SIMILAR):
             return f"{said}; did you mean {similar}?"
     if (key := _meant(name, section)) is not None:

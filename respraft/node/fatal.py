@@ -85,7 +85,8 @@ def storage_advice(error: StorageFailed) -> str:
     if "orruption" in text:
         return (
             "The other nodes still have all acknowledged writes. Run `respraft repair --rejoin --config "
-            "FILE`: it sets this data aside, and the node joins the cluster again as a new member."
+            "FILE` (or with the node's flags): it sets this data aside, and the node joins the cluster "
+            "again as a new member."
         )
     return (
         "The other nodes still have all acknowledged writes. Check the disk (dmesg, smartctl) before you "

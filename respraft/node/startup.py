@@ -111,8 +111,8 @@ def start_replica(config: Config, log_store: LogStore, machine: Machine) -> Repl
             f"log and state in {config.node.data_dir} do not belong together: the state ends at entry "
             f"{applied_index}, and the log holds entries {first_index} to {last_index}. One of them was "
             "removed or replaced by an older copy. Nothing was changed. Put both back as they were when the "
-            "node last ran. If that is not possible, run `respraft repair --rejoin --config FILE`: it sets "
-            "this data aside, and the node joins the cluster again as a new member"
+            "node last ran. If that is not possible, run `respraft repair --rejoin --config FILE` (or with "
+            "the node's flags): it sets this data aside, and the node joins the cluster again as a new member"
         )
     configuration = machine.meta(META_CONFIGURATION)
     core = RaftNode(

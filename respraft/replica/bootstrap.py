@@ -191,12 +191,13 @@ OLDER_RELEASE: Final = (
 _OTHER_DIRECTORY: Final = (
     "the data directory of node id {} is not the one that the cluster knows (incarnation {:016x}, expected "
     "{:016x}): the directory was deleted or replaced. If the original directory still exists, put it "
-    "back. Otherwise `respraft repair --rejoin --config FILE` brings the node back at the same addresses, "
-    "under an id that has not been used. An empty node with cluster.join does that by itself"
+    "back. Otherwise `respraft repair --rejoin --config FILE` (or with the node's flags) brings the node "
+    "back at the same addresses, under an id that has not been used. "
+    "An empty node with cluster.join does that by itself"
 )
 _OLDER_COPY: Final = (
     "the data directory of node id {} is an older copy: it comes from a backup, or the virtual machine was "
     "set back to a snapshot. It lacks writes that the node has confirmed. If the newest directory still "
-    "exists, put it back. Otherwise `respraft repair --rejoin --config FILE` brings the node back at the "
-    "same addresses, under an id that has not been used"
+    "exists, put it back. Otherwise `respraft repair --rejoin --config FILE` (or with the node's flags) "
+    "brings the node back at the same addresses, under an id that has not been used"
 )

@@ -60,7 +60,7 @@ class DataDirectory:
             raise DirectoryInUse(
                 f"data directory {self.path} is in use by another process. `fuser {self.path / 'lock'}` "
                 "shows which one. Each node needs its own directory: stop that process, or correct "
-                "node.data_dir"
+                "node.data_dir (--dir)"
             ) from error
 
     def close(self) -> None:

@@ -38,7 +38,7 @@ What to do:
      that file, and start the node. Never restore an older copy or a backup of {data}, or of a
      part of it: it lacks promises that this node has made since.
   2. Otherwise replace this copy. Check on another node that the cluster has a leader (RAFT.STATUS). Then run
-         respraft repair --rejoin --config FILE
+         respraft repair --rejoin --config FILE    # or with the node's flags
      It moves the data in {data} aside. When you start the node again, it comes back as a new
      member at the same addresses, under a new id. Do not just empty the directory: the cluster refuses a node
      that comes back empty under its old id.

@@ -81,8 +81,8 @@ def check_copy(data_dir: Path) -> None:
     if is_given_up(data_dir):
         raise StartRefused(
             f"{data_dir} is an older copy of this node's data, and lacks promises that the node has made "
-            "since. The other nodes have refused it. Run `respraft repair --rejoin --config FILE`: the node "
-            "then comes back under a new id"
+            "since. The other nodes have refused it. Run `respraft repair --rejoin --config FILE` (or with "
+            "the node's flags): the node then comes back under a new id"
         )
 
 

@@ -152,7 +152,8 @@ class RocksStateStore(StateStore):
             raise StartRefused(
                 f"the state database {path} holds an incomplete write: the disk was full, and the node "
                 "crashed just after there was space again. Nothing was changed. Run `respraft repair "
-                "--rejoin --config FILE`: it moves this data aside, and the node comes back as a new member"
+                "--rejoin --config FILE` (or with the node's flags): it moves this data aside, and the node "
+                "comes back as a new member"
             )
         if self.get(INGESTING) is not None:
             self._ingest(self._ingested)
@@ -382,7 +383,8 @@ def _refuse_damage(path: Path) -> None:
 def _damaged(problem: str) -> StartRefused:
     return StartRefused(
         f"the state database is damaged: {problem}. Nothing was changed. Run `respraft repair --rejoin "
-        "--config FILE`: it moves this data aside, and the node comes back as a new member"
+        "--config FILE` (or with the node's flags): it moves this data aside, and the node comes back as a "
+        "new member"
     )
 
 

@@ -54,7 +54,7 @@ class Step(NamedTuple):
         """Return how the operator makes the cluster skip this entry."""
         return (
             "If this entry stops all nodes each time, stop them, and run `respraft skip --config FILE "
-            f"--index {self.entry} --term {self.term}` on each member"
+            f"--index {self.entry} --term {self.term}` (or with the node's flags) on each member"
         )
 
 

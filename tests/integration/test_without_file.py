@@ -1,5 +1,6 @@
 """Nodes that have only flags and variables: one serves at once, keeps its data, and grows into a cluster."""
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -10,6 +11,8 @@ from pathlib import Path
 import pytest
 import redis
 
+from respraft.cli.main import main
+from respraft.server.cluster.node_client import ask
 from tests.integration.cluster import PATIENT, REPOSITORY, STOP_TIMEOUT_S
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_base
@@ -72,3 +75,26 @@ def test_a_single_node_serves_at_once_finds_its_data_again_and_grows(start: Star
         return False
 
     eventually(has_the_key)
+
+
+def test_tools_and_nodes_log_in_where_only_the_raw_form_of_a_password_counts(
+    start: Start, tmp_path: Path
+) -> None:
+    """That is so on a node of 0.2.0."""
+    port, raw = free_base([100, 200]), "\ufeffpa55 "
+    _, client = start(port, "--requirepass", raw, password=raw)
+    assert client.set("k", "v")
+    address = f"{LOOPBACK}:{port}"
+    assert main(["backup", address, str(tmp_path / "b"), "--password-file", str(tmp_path / "password")]) == 0
+    for password, raw_password in (("pa55", raw), (raw, "pa55")):
+        reply = ask(address, "GET", "k", timeout_s=60, password=password, raw_password=raw_password)
+        assert asyncio.run(reply) == b"v"
+
+
+def test_a_backup_is_restored_with_flags(start: Start, tmp_path: Path) -> None:
+    port = free_base([100, 200])
+    assert start(port)[1].set("k", "v")
+    assert main(["backup", f"redis://:pa55@{LOOPBACK}:{port}", str(tmp_path / "b")]) == 0
+    restored = ["--dir", str(tmp_path / "restored"), "--port", str(port := free_base([100, 200]))]
+    assert main(["restore", str(tmp_path / "b"), *restored]) == 0
+    assert start(port, *restored)[1].get("k") == b"v"

@@ -31,6 +31,7 @@ def test_bash_completes_commands_options_and_files(tmp_path: Path) -> None:
     assert completed("status", "--w") == ["--watch"]
     assert completed("member", "re") == ["remove"]
     assert completed("member", "list", "--cert", f"{tmp_path}/n") == [f"{tmp_path}/node.toml"]
+    assert completed("repair", "--raft-hea") == ["--raft-heartbeat-ms"]
     assert completed("completion", "") == ["bash", "fish", "zsh"]
     assert completed("server", "--config", f"{tmp_path}/n") == [f"{tmp_path}/node.toml"]
 

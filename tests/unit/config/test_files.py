@@ -58,6 +58,7 @@ def test_a_value_may_have_a_unit_or_quotes(key, written, value):
         ("[client]\nrequirepass = \u201chunter2\u201d\n", "left double quotation mark"),
         ('node.data_dir = "C:\\data"\n', "single quotes"),
         ('node.data_dir = "~no-such-user/d"', "~no-such-user is no home directory"),
+        ("```toml\n[node]\n```\n", "belong to Markdown"),
         ("port = 6379", "port is not known; did you mean client.listen?"),
         ("[peer]\nport = 1", "did you mean peer.listen?"),
         ('[client]\npassword = "hunter2"', "did you mean client.requirepass?"),
@@ -77,6 +78,12 @@ def test_an_error_names_the_cause_and_no_secret(text, said):
     with pytest.raises(ConfigError, match=re.escape(said)) as caught:
         parse(text)
     assert "hunter2" not in str(caught.value)
+
+
+def test_an_empty_file_is_refused(tmp_path):
+    (tmp_path / "n.toml").write_text("\n")
+    with pytest.raises(ConfigError, match="n.toml: has no settings"):
+        load(tmp_path / "n.toml")
 
 
 def test_other_names_lead_to_keys_that_exist():

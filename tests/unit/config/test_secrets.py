@@ -6,14 +6,14 @@ import pytest
 
 from respraft.config import SECRETS_MAX, ConfigError
 from respraft.config.loader import parse
-from respraft.config.secrets import SecretFile, others_can_read, read_secret
+from respraft.config.secrets import SecretFile, others_can_read, read_password
 
 
 @pytest.mark.parametrize("content", [b"pa55 word", b"pa55 word\n", b"pa55 word\r\n"])
 def test_a_secret_is_the_line_without_its_line_end(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "password"
     path.write_bytes(content)
-    assert read_secret("client.requirepass_file", path) == "pa55 word"
+    assert read_password("client.requirepass_file", path) == ("pa55 word", "")
 
 
 @pytest.mark.parametrize(
@@ -32,13 +32,13 @@ def test_a_file_without_a_usable_secret_is_refused_and_its_content_not_shown(
     path = tmp_path / "password"
     path.write_bytes(content)
     with pytest.raises(ConfigError, match=rf"^client\.requirepass_file: {path} {reason}") as caught:
-        read_secret("client.requirepass_file", path)
+        read_password("client.requirepass_file", path)
     assert "pa55" not in str(caught.value)
 
 
 def test_the_error_about_a_missing_file_says_what_to_do(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file or directory.*openssl rand"):
-        read_secret("cluster.secret_file", tmp_path / "missing")
+        read_password("cluster.secret_file", tmp_path / "missing")
 
 
 def test_others_can_read_a_file_if_its_mode_and_all_directories_allow_it(tmp_path: Path) -> None:
