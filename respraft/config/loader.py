@@ -53,9 +53,11 @@ def naming_origins(origins: Mapping[str, str], file: Path | None) -> Iterator[No
     except ConfigError as error:
         keys = [key for key in dict.fromkeys(_KEY.findall(str(error))) if key in KEYS]
         unset = [key for key in keys if key not in origins]
-        sentences = [str(error), *(defaults.NOTES[key] for key in unset if key in defaults.NOTES)]
         flags = [KEYS[key].flag for key in unset if key not in defaults.NOTES]
-        if flags and file is None and "" not in origins.values():
+        sentences = [str(error)]
+        if not flags:
+            sentences += [defaults.NOTES[key] for key in unset]
+        elif file is None and "" not in origins.values():
             sentences.append(f"Without a file, use {' or '.join(flags)}")
         origin = ", ".join(dict.fromkeys(origins[key] for key in keys if origins.get(key)))
         raise type(error)(_said(origin or str(file or ""), ". ".join(sentences))) from error

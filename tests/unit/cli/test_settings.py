@@ -181,6 +181,7 @@ def test_a_misspelt_variable_gets_a_warning(variable, meant):
             "--cluster-members a=http://b:2380",
             "--cluster-members: cluster.members has a URL; write ID=HOST:PORT",
         ),
+        ("--bind 10.0.0.2 --join a:1", "reach the port. Without a file, use --cluster-secret or"),
         ("--cluster-members a,b", "Without a file, use --node-id"),
         ("--cluster-secret hunter2", "--cluster-secret: cluster.secret has 7 characters"),
         ("--raft-heartbeat-ms 1s", "respraft: --raft-heartbeat-ms: raft.election_timeout_ms is 500"),
