@@ -16,7 +16,7 @@ from tests.project.test_grafana import expressions_of_the_alerts, panels
 
 pytestmark = pytest.mark.requires_tool("prometheus")
 
-CONDITION: Final = re.compile(r" (==|<=|>=|<|>) (\d\S*|\(max .*)$")
+CONDITION: Final = re.compile(r" (==|<=|>=|<|>) ([\d.]+|\(max .*)$")
 """The end of an expression that has no series while all is well."""
 
 

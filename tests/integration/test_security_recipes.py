@@ -11,25 +11,31 @@ import threading
 import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 import redis
 
+import respraft
+from examples.counter import Counter
 from respraft.config import TlsConfig
 from respraft.net.tls import Certificates
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
+from tests.integration.test_library import Nodes
 
 pytestmark = pytest.mark.requires_tool("openssl")
 
 WITHOUT_KEY_USAGE: Final = """
 ec="-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -noenc"
 openssl req -x509 $ec -subj "/CN=respraft nodes" -keyout authority.key -out authority.pem
-openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key -addext "subjectAltName=IP:10.0.0.1" \
-    -addext "basicConstraints=critical,CA:FALSE" -keyout node.key -out node.pem
+openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key \
+    -addext "subjectAltName=IP:10.0.0.1" -addext "basicConstraints=critical,CA:FALSE" \
+    -keyout node.key -out node.pem
 """
 
 
@@ -143,7 +149,7 @@ def restart_each(cluster: Cluster, counts: list[int], keys: dict[str, Any]) -> N
         cluster.start(node_id)
 
 
-def test_a_secret_is_added_and_removed_under_writes(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+def test_a_secret_is_added_under_writes(make_cluster: ClusterFactory, tmp_path: Path) -> None:
     optional = follow("Add or remove the cluster secret", tmp_path)["cluster"]
     cluster = make_cluster(settings={"cluster": {"secret": ""}}).start()
     counts: list[int] = []
@@ -156,8 +162,21 @@ def test_a_secret_is_added_and_removed_under_writes(make_cluster: ClusterFactory
     cluster.configure(1)
     cluster.launch(1)
     eventually(lambda: "node 1 has no cluster secret, unlike node 2" in cluster.log_text(2))
-    cluster.wait_listening(1)
-
-    restart_each(cluster, counts, optional)
-    restart_each(cluster, counts, {})
     assert counts == list(range(1, len(counts) + 1))
+
+
+def test_a_secret_is_removed_under_writes(tmp_path: Path) -> None:
+    """Nodes of the library have the same settings, and restart faster."""
+    nodes = Nodes(tmp_path)
+    steps: list[dict[str, Any]] = [{"secret_optional": True}, {"secret": ""}]
+    nodes.start()
+    try:
+        nodes.leader()  # The first start needs all members.
+        for count, (keys, place) in enumerate(product(steps, range(3))):
+            nodes.all[place].stop()
+            assert nodes.all[place - 1].write(b"1") == count + 1
+            nodes.all[place] = respraft.Node(Counter(), replace(nodes.configuration(place + 1), **keys))
+            nodes.all[place].start()
+            assert nodes.all[place].read(b"value") == count + 1
+    finally:
+        nodes.stop()
