@@ -171,7 +171,7 @@ def test_a_secret_is_removed_under_writes(tmp_path: Path) -> None:
     steps: list[dict[str, Any]] = [{"secret_optional": True}, {"secret": ""}]
     nodes.start()
     try:
-        nodes.leader()  # The first start needs all members.
+        assert [node.read(b"value") for node in nodes.all] == [0] * 3  # The first start needs all members.
         for count, (keys, place) in enumerate(product(steps, range(3))):
             nodes.all[place].stop()
             assert nodes.all[place - 1].write(b"1") == count + 1
