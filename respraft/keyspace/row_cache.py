@@ -121,6 +121,7 @@ class RowCache:
         while left:
             self._turn = (self._turn + 1) & self._mask
             shard = self._shards[self._turn]
+            assert shard or any(self._shards), "the read cache is miscounted"
             keys = list(islice(shard, min(left, len(shard) // SHARD_SHARE + 1) if self._mask else left))
             self.size -= (
                 self._overhead * len(keys) + sum(map(len, keys)) + sum(map(len, map(shard.pop, keys)))

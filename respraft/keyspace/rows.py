@@ -581,7 +581,8 @@ class Rows:
     def forget(self, rows_max: int) -> bool:
         """Evict the oldest rows of the read cache. Return whether it is empty."""
         before = self._read.size
-        self._read.evict(rows_max)
+        evicted = self._read.evict(rows_max)
+        assert evicted or not before, "the read cache is miscounted"
         self._tally.read_bytes -= before - self._read.size
         return not self._read.size
 

@@ -218,6 +218,7 @@ LOCAL_MUTATIONS: Final = (
         _stale_maps_are_evicted_by_prefix,
         WORKERS,
         shows=f"{_RECOUNT}|{_DIFFERS}",
+        first=3,
     ),
     Mutation(
         "a deleted collection keeps its bytes in the cache",
@@ -231,7 +232,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _undone_deletions_are_remembered,
         _BUSY_CHURN,
-        first=1,
+        first=5,
         shows=f"{_RECOUNT}|{_DIFFERS}",
     ),
     Mutation(
@@ -276,7 +277,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=21,
+        first=28,
         shows="no client has received",
     ),
     Mutation(
@@ -292,7 +293,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=18,
+        first=19,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(
