@@ -51,6 +51,8 @@ def servers_of(arguments: argparse.Namespace, *, has_files: bool = False) -> lis
         raise ConfigError("-n must be the number of a database, 0 or higher")
     if arguments.socket == "":
         raise ConfigError("-s is empty. Name the path of a Unix socket")
+    if "://" in (arguments.socket or ""):
+        raise ConfigError("-s takes the path of a Unix socket. Name a URL with -u")
     urls = [_with_options(url, arguments) for url in _urls_of(arguments, has_files=has_files)]
     password, as_saved = ("", "") if all(url.password for url in urls) else _password_of(arguments)
     files = {

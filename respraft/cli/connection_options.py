@@ -15,8 +15,6 @@ _ADDRESS: Final = (
     "client address of a node: HOST:PORT, redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], rediss:// for TLS, or "
     "unix://PATH. Of several, separated by commas, the first that answers is used (default: 127.0.0.1:6379)"
 )
-_FIRST_OPTIONS: Final = ("help", "user", "password_file")
-"""The connection options of 0.2.0."""
 
 
 class ToolParser(Parser):
@@ -34,15 +32,6 @@ class ToolParser(Parser):
             return self.parse_known_intermixed_args(self._words, namespace)
         finally:
             self._is_parsing = False
-
-    def _get_option_tuples(self, option_string: str) -> Any:
-        """Return the options that a word abbreviates. An abbreviation of 0.2.0 keeps its meaning."""
-        found = super()._get_option_tuples(option_string)
-        [group] = [each for each in self._action_groups if each.title == GROUP]
-        older = [
-            each for each in found if each[0] not in group._group_actions or each[0].dest in _FIRST_OPTIONS
-        ]
-        return older or found
 
 
 class _HostOrHelp(argparse.Action):

@@ -19,7 +19,7 @@ from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
 from respraft.cli.output import Failed, add_json, print_json, run_tool, say, warn
 from respraft.cli.parser import file_name
-from respraft.config.values import MIB, ConfigError
+from respraft.config import MIB, Config, ConfigError
 from respraft.exit_codes import EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 
@@ -155,6 +155,8 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the command that was parsed, and return the exit code of the process."""
+    if "settings" in arguments:  # Its errors may have several lines, which `run_tool` would escape.
+        arguments.node_config = settings.configuration(arguments)
     return run_tool(_run, arguments)
 
 
@@ -224,7 +226,7 @@ def _restore(arguments: argparse.Namespace) -> None:
     from respraft.cli.progress import shown
     from respraft.node.preflight import check_data_dir
 
-    config = settings.configuration(arguments)
+    config: Config = arguments.node_config
     for warning in config.warnings:
         warn(f"warning: {warning}")
     check_data_dir(config)

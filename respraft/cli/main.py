@@ -41,6 +41,7 @@ from respraft.node.preflight import (
     check_listeners,
     exposures,
     foreign_addresses,
+    socket_warning,
 )
 
 DEFAULT_NODES: Final = 3
@@ -304,7 +305,7 @@ def _check(config: Config) -> int:
     """Print the settings, and what a start would warn of. The node may be running."""
     host = host_bytes()
     warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
-    for warning in filter(None, warnings):
+    for warning in filter(None, (*warnings, socket_warning(config))):
         print(f"respraft: warning: {warning}", file=sys.stderr)
     with printing():
         print(effective(config), end="")

@@ -19,6 +19,13 @@ _REPEATED_VALUE: Final = re.compile(
 )
 _CHOICE: Final = re.compile(r"(?<=invalid choice: ).*(?= \(choose from)", re.DOTALL)
 
+_FIRST_OPTIONS: Final = (
+    *("--clients", "--config", "--contact", "--even-if-whole", "--help", "--password-file", "--prefix"),
+    *("--rejoin", "--scratch", "--seconds", "--speed", "--stale", "--until-equal", "--user", "--watch"),
+    "--yes",
+)
+"""The options that 0.2.0 has in subcommands that have got further ones."""
+
 
 class Parser(argparse.ArgumentParser):
     """A parser whose errors show only words that cannot be a password."""
@@ -29,6 +36,14 @@ class Parser(argparse.ArgumentParser):
         """Parse, and keep the words for errors."""
         self._words = list(sys.argv[1:] if args is None else args)
         return super().parse_known_args(self._words, namespace)
+
+    def _get_option_tuples(self, option_string: str) -> Any:
+        """Return the options that a word abbreviates. An abbreviation of 0.2.0 keeps its meaning."""
+        allowed, self.allow_abbrev = self.allow_abbrev, True
+        found = super()._get_option_tuples(option_string)
+        self.allow_abbrev = allowed
+        older = [each for each in found if each[1] in _FIRST_OPTIONS]
+        return older or super()._get_option_tuples(option_string)
 
     def error(self, message: str) -> NoReturn:
         """Exit with the usage and a message."""

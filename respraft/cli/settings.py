@@ -55,7 +55,7 @@ examples:
 _COLUMN_WIDTH: Final = 39
 
 _FILE_FLAGS: Final = ("--config", "-c")
-_OTHER_FILE_FLAGS: Final = ("--config-file", "--conf")
+_ETCD_FILE_FLAG: Final = "--config-file"
 
 
 class Setting(argparse.Action):
@@ -189,7 +189,7 @@ def _add(parser: argparse.ArgumentParser, *, explained: bool) -> None:
     parser.add_argument(
         *_FILE_FLAGS, type=file_name, metavar="FILE", help="the node's TOML file, if it has one"
     )
-    parser.add_argument(*_OTHER_FILE_FLAGS, type=file_name, dest="config", help=argparse.SUPPRESS)
+    parser.add_argument(_ETCD_FILE_FLAG, type=file_name, dest="config", help=argparse.SUPPRESS)
     ports = f"peers use PORT+{defaults.PEER_OFFSET}, and HTTP uses PORT+{defaults.HTTP_OFFSET}"
     add("port", PORT, metavar="PORT", text=f"port for clients (default: {defaults.CLIENT_PORT}); {ports}")
     add("bind", BIND, metavar="HOST", text=f"address for clients (default: {defaults.HOST})")

@@ -54,7 +54,7 @@ def converted(key: Key, value: Any) -> Any:
             raise ConfigError(f"{key} is {value!r}; it must be true or false, or yes or no")
         return switch
     if kind == tuple[str, ...]:
-        if "://" in str(value):  # It may have a password.
+        if re.search("://|@", str(value)):  # It may have a password.
             raise ConfigError(f"{key} has a URL; write host:port. The password is client.requirepass")
         words = value.replace(",", " ").split() if isinstance(value, str) else value
         if not isinstance(words, list):

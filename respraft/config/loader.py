@@ -18,7 +18,14 @@ from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.members import members_of
 from respraft.config.schema import SECTIONS, Config
 from respraft.config.secrets import cluster_secrets, read_secrets
-from respraft.config.values import PORT_MAX, ConfigError, check_address, parse_address, secret_lines
+from respraft.config.values import (
+    PORT_MAX,
+    ConfigError,
+    check_address,
+    parse_address,
+    secret_lines,
+    without_login,
+)
 
 _KEY: Final = re.compile(r"\b[a-z]+\.[a-z_]+")
 
@@ -130,7 +137,8 @@ def _host_of(bind: Given | None) -> str:
             return parse_address(defaults.address_of(host, defaults.CLIENT_PORT))[0]
     except ConfigError:
         pass
-    raise ConfigError(_said(BIND, f"{host!r} is not one host without a port. 0.0.0.0 means all addresses"))
+    shown = without_login(host)
+    raise ConfigError(_said(BIND, f"{shown!r} is not one host without a port. 0.0.0.0 means all addresses"))
 
 
 def _port_of(port: Given | None) -> int:

@@ -2,6 +2,7 @@
 
 import dataclasses
 import ipaddress
+import re
 from collections.abc import Iterable
 from dataclasses import field
 from typing import Any, Final
@@ -49,6 +50,11 @@ def secret_lines(declared: "dataclasses.Field[Any]") -> int:
     return lines
 
 
+def without_login(address: str) -> str:
+    """Return what an error may show of an address. Anything before an `@` may be a password."""
+    return re.sub(r"(?s)^(\w+://)?.*@", r"\1...@", address)
+
+
 def parse_address(text: str) -> tuple[str, int]:
     """Split `host:port`. An IPv6 host has brackets around it, which are not part of the result.
 
@@ -62,10 +68,13 @@ def parse_address(text: str) -> tuple[str, int]:
     well_formed = separator and host and not host[0].isspace() and bracketed == (":" in host)
     if not well_formed or any(character in "[]/ \t\r\n" for character in host):
         raise ConfigError(
-            f"{text!r} is not an address; write host:port, such as 127.0.0.1:7001 or [::1]:7001"
+            f"{without_login(text)!r} is not an address; write host:port, such as 127.0.0.1:7001 or "
+            "[::1]:7001"
         )
     if not (port_text.isascii() and port_text.isdigit() and 1 <= int(port_text[:6]) <= PORT_MAX):
-        raise ConfigError(f"{text!r} has no valid port; it must be a number between 1 and {PORT_MAX}")
+        raise ConfigError(
+            f"{without_login(text)!r} has no valid port; it must be a number between 1 and {PORT_MAX}"
+        )
     return host, int(port_text)
 
 

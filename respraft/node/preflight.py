@@ -47,7 +47,15 @@ def check_data_dir(config: Config) -> None:
             f"user that runs the node: `install -d -m 700 -o {user} {path}`, and `chown -R {user} {path}` if "
             f"it has data. Nothing was changed"
         )
-    names = {each.name for each in path.iterdir()} if path.is_dir() else set()
+    try:
+        names = {each.name for each in path.iterdir()}
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise ConfigError(
+            f"node.data_dir is {path}, which cannot be used: {error.strerror}. Choose another path. Nothing "
+            "was changed"
+        ) from error
     if names.isdisjoint(("lock", "log.mark", "raft")) and (taken := sorted(names & _NAMES_IN_DATA_DIR)):
         raise ConfigError(
             f"node.data_dir is {path}, which holds no node, but has {' and '.join(taken)}. A node would "
@@ -140,6 +148,23 @@ def foreign_addresses(config: Config) -> list[str]:
         except (OSError, UnicodeError):
             found.append(f"{key} is {address}, which is no address of this host. The node cannot start here")
     return found
+
+
+def socket_warning(config: Config) -> str:
+    """Return why the Unix socket cannot be created now; "" if it can, or if a node may be using it.
+
+    Raises:
+        ConfigError: The path is wrong. A missing directory is not: systemd creates it at the start.
+    """
+    try:
+        if config.client.unixsocket:
+            _check_socket_path(config.client.unixsocket, config.node.data_dir)
+    except OSError as error:
+        refusal = not_usable(UNIX_SOCKET, config.client.unixsocket, error)
+        if error.errno in (errno.ENAMETOOLONG, errno.ENOTSOCK, errno.ENOTDIR):
+            raise refusal from error
+        return "" if error.errno == errno.EADDRINUSE else str(refusal)
+    return ""
 
 
 def check_certificates(config: Config) -> None:

@@ -100,6 +100,7 @@ def test_abbreviations_of_earlier_releases_keep_their_meaning(tmp_path: Path) ->
         assert PARSER.parse_args(["status", "a:1", option, str(file)]).password_file == file
     bench = PARSER.parse_args(["bench", "a:1", "--c", "5", "--s", "1", "--u", "bob"])
     assert (bench.clients, bench.seconds, bench.user) == (5, 1, "bob")
+    assert PARSER.parse_args(["import", "file", "a:1", "--s", "here"]).scratch == Path("here")
 
 
 @pytest.mark.parametrize("line", ["status -h", "backup -h --stale", "import --help", "member remove a:1 -h"])
@@ -116,6 +117,7 @@ def test_h_without_a_host_shows_the_help(line: str, capsys: pytest.CaptureFixtur
         ("member -a secret list", "invalid choice"),
         ("status -p secret", "invalid int value"),
         ("status --tls=secret", "--tls"),
+        ("status -s redis://:secret@127.0.0.1:1", "-s takes the path"),
         ("status --ca=secret", "ambiguous"),
         ("verify file --auth secret --auth=secret", "unrecognized arguments: --auth"),
         ("verify redis://:secret@host", "not a URL"),

@@ -106,6 +106,16 @@ def test_a_flag_wins_over_a_variable_and_that_over_the_file():
     assert (client.max_clients, client.slowlog_max, client.acl_log_max) == (3, 2, 1)
 
 
+@pytest.mark.parametrize("command", ["server", "repair --r", "recover --y", "restore a.backup"])
+def test_abbreviations_of_earlier_releases_keep_their_meaning(command):
+    shortest = len("--conf" if "repair" in command else "--c")  # It also had --contact.
+    for end in range(shortest, len("--config")):
+        for words in (["--config"[:end], "n.toml"], [f"{'--config'[:end]}=n.toml"]):
+            assert PARSER.parse_args([*command.split(), *words]).config == Path("n.toml")
+    with pytest.raises(SystemExit, match="0"):
+        PARSER.parse_args([*command.split(), "--h"])
+
+
 def test_a_secret_replaces_the_file_of_a_lower_source():
     assert (
         configured("--requirepass new", RESPRAFT_CLIENT_REQUIREPASS_FILE="gone").client.requirepass == "new"
@@ -170,11 +180,19 @@ def test_a_misspelt_variable_gets_a_warning(variable, meant):
         ("--masterauth=hunter2", "--masterauth is not known"),
         ("-ahunter2", "-a is not known"),
         ("--node.data_dir x", "did you mean --dir or --node-data-dir?"),
+        ("--client-max-cl 5", "--client-max-cl is not known"),
         ("--chek", "did you mean --check?"),
         ("--requirepass my hunter2", "--requirepass takes one value"),
         ("a.toml hunter2", "too many arguments"),
         ("--port 0", "--port: '0' is no port"),
         ("--port 65500", "--port: client.listen has the port 65500, so peer.listen cannot be 100 above it"),
+        ("--bind :hunter2@a", "--bind: '...@a' is not one host"),
+        ("--client-announce bob:hunter2@a:1", "'...@a:1' is not an address"),
+        ("--peer-listen hunter2@a:0", "'...@a:0' has no valid port"),
+        ("--join hunter2@a:1", "--join: cluster.join has a URL; write host:port"),
+        pytest.param(f"--dir {'d' * 300}", "cannot be used: File name too long", id="long directory"),
+        pytest.param(f"--unixsocket {'s' * 108}", "The path is too long", id="long socket"),
+        ("--unixsocket .", "This file exists and is not a socket"),
         ("--bind a:1", "--bind: 'a:1' is not one host"),
         ("--join redis://:hunter2@a:1", "--join: cluster.join has a URL; write host:port"),
         (
@@ -214,6 +232,21 @@ def test_check_prints_the_settings_without_secrets_while_the_port_is_in_use(caps
     assert "hunter2" not in printed.out + printed.err
     assert "can see the value of --requirepass" in printed.err
     assert not list(Path().iterdir())
+
+
+def test_check_warns_of_a_socket_without_a_directory_but_not_of_one_in_use(capsys):
+    assert main.main(["server", "--check", "--unixsocket", "gone/a.sock"]) == 0
+    assert "There is no directory" in capsys.readouterr().err
+    with socket.create_server("a.sock", family=socket.AF_UNIX):
+        assert main.main(["server", "--check", "--unixsocket", "a.sock"]) == 0
+    assert "a.sock" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("command", ["server", "recover", "restore a.backup"])
+def test_the_settings_of_a_redis_conf_are_listed_line_by_line(command, capsys):
+    Path("redis.conf").write_text("port 1\ndir /data\n")
+    assert main.main([*command.split(), "--config", "redis.conf"]) == 2
+    assert "  port: client.listen" in capsys.readouterr().err.splitlines()
 
 
 def test_a_directory_with_names_that_a_node_would_overwrite_is_refused(capsys):
