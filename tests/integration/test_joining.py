@@ -1,5 +1,7 @@
 """Nodes that join by `cluster.join`, and addresses that are announced."""
 
+import shutil
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -70,3 +72,23 @@ def test_the_cluster_follows_the_addresses_that_a_member_announces(steady_cluste
     assert run(cluster, leader, "RAFT.LEADER") == of_leader
     cluster.newcomer(4)
     assert run(cluster, leader, "RAFT.NODE", "ADD", 0, address(cluster, 4)) == [4, "test"]
+
+
+def test_a_copy_of_a_member_does_not_take_its_place(steady_cluster: Cluster, tmp_path: Path) -> None:
+    cluster = steady_cluster
+    leader, [copied, _] = cluster.leader(), cluster.followers()
+    before = addresses_of(cluster, leader, copied)
+    original = cluster.nodes[copied]
+    eventually((original.data / "announced.json").exists, what="it has noted its addresses")
+    assert cluster.stop(copied) == 0
+    shutil.copytree(original.directory, tmp_path / "copy")
+    cluster.start(copied)
+
+    copy = cluster.nodes[4] = replace(original, directory=tmp_path / "copy", process=None)
+    cluster.move(4)
+    variables = {"RESPRAFT_NODE_DATA_DIR": str(copy.data), "RESPRAFT_PEER_ANNOUNCE": peer_address(cluster, 4)}
+    copy.environment = variables
+    cluster.launch(4)
+    eventually(lambda: f"node {copied} announces" in cluster.log_text(leader), what="the leader has decided")
+    assert f"it still answers at {before[0]}" in cluster.log_text(leader)
+    assert addresses_of(cluster, leader, copied) == before

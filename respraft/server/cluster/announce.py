@@ -6,7 +6,8 @@ asks for the same change as RAFT.NODE MOVE. So that command holds until the sett
 only `client.announce` and `peer.announce` count as changed.
 
 At a new peer address, a node can send to its peers but hears nothing from them, and knows no leader. So it
-sends its addresses to all of them over the bus, and the one that leads asks for the change.
+sends its addresses to all of them over the bus, and the one that leads asks for the change. The leader
+first looks at the old address: if the member still answers there, the sender may be a copy of it.
 """
 
 import asyncio
@@ -175,7 +176,7 @@ class Announcer(BusReceiver):
             self._moving.discard(sender)
             self._report(move, reply)
 
-        self._cluster.announce(move).when_resolved(ended)
+        self._cluster.announce_of_peer(move).when_resolved(ended)
 
 
 def _check(addresses: Sequence[str]) -> None:

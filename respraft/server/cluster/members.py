@@ -130,6 +130,10 @@ class Cluster:
         has_peers = configuration is not None and len(configuration.members) > 1
         return self._later(self._move(action, lambda _done: OK, identifies=has_peers))
 
+    def announce_of_peer(self, action: MoveMember) -> Deferred:
+        """Store the addresses that a peer has sent, unless its member still answers at the old one."""
+        return self._later(self._move_if_gone(action))
+
     def invite(self, address: str, node_id: NodeId, *, voter: bool) -> Deferred:
         """Ask the node at the client address `address` to join this cluster."""
         return self._later(self._invite(address, node_id, voter=voter))
@@ -180,6 +184,20 @@ class Cluster:
             except NodeNotFound as error:
                 raise ReplyError("ERR", f"invalid node address: {error}. Nothing was changed") from error
         return await reply_of(self._change(action, then))
+
+    async def _move_if_gone(self, action: MoveMember) -> Reply:
+        """A copy of a data directory passes for the member, but lacks its newest writes and votes."""
+        configuration = self._node.replica.status().raft.configuration
+        member = configuration.member(action.id) if configuration is not None else None
+        if member is not None and member.peer != action.peer:
+            with contextlib.suppress(NodeNotFound):
+                await self._node.network.identify(member.id, member.peer)
+                raise ReplyError(
+                    "ERR",
+                    f"it still answers at {member.peer}. If the node at {action.peer} runs on a copy of its "
+                    "data directory, stop that node, and let it join with an empty one",
+                )
+        return await self._move(action, lambda _done: OK, identifies=True)
 
     def _check_addresses(self, configuration: Configuration, action: MoveMember) -> None:
         """Raise NodeNotFound if a new address is certainly wrong."""
