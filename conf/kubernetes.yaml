@@ -43,7 +43,7 @@ data:
         { id = 2, peer = "respraft-1.respraft-nodes:7101", client = "respraft-1.respraft-nodes:7001" },
         { id = 3, peer = "respraft-2.respraft-nodes:7101", client = "respraft-2.respraft-nodes:7001" },
     ]
-    # The last name has the addresses of all pods. The founders form no cluster while a pod has the data of one.
+    # The last name has the addresses of all pods. The founders form a cluster only if each says that it is empty.
     join = [
         "respraft-0.respraft-nodes:7001",
         "respraft-1.respraft-nodes:7001",

@@ -15,7 +15,8 @@ belongs or belonged to another data directory, and the node takes a new one. Unt
 without the replaced one, and the new node votes only when it has caught up. Without a quorum, the node waits.
 
 **No second cluster.** The listed node that would form one never does so after it has seen a node with data.
-Its data directory has a note of that, because the other node may be away at the next look.
+Its data directory has a note of that, because the other node may be away at the next look. It also waits
+while only some addresses of a name answer: the others may be pods that still check their logs, or are cut off.
 
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
 have heard from the member for an election timeout (`replica/reconfiguration.py`).
@@ -68,6 +69,7 @@ class SelfJoining(Joining):
         self._had_term = False  # When the node last asked to be added.
         self._seen = node.config.node.data_dir / CLUSTER_SEEN
         self._has_seen = self._seen.exists()
+        self._unheard: set[str] = set()  # Nodes that DNS has, and that have not told their status.
 
     def _check_may_join(self) -> None:
         """A listed node may join, too."""
@@ -77,6 +79,7 @@ class SelfJoining(Joining):
         errors: list[str] = []
         others: list[str] = []
         self._timed_out = False
+        self._unheard.clear()
         asking = [asyncio.create_task(self._ask_all_of(name, errors)) for name in self._addresses]
         try:
             for answers in asyncio.as_completed(asking):
@@ -100,6 +103,11 @@ class SelfJoining(Joining):
                 "CLUSTERDOWN",
                 f"{text}. One has answered before, so this node forms no new cluster. If all data is lost, "
                 f"delete {self._seen} and restart this node",
+            )
+        if self._unheard:
+            unheard = ", ".join(sorted(self._unheard))
+            raise ReplyError(
+                "CLUSTERDOWN", f"{text}. No cluster forms while {unheard} may have the data of one"
             )
         raise ReplyError("CLUSTERDOWN", text) if self._timed_out else NoCluster("ERR", text)
 
@@ -126,7 +134,13 @@ class SelfJoining(Joining):
             return []
         addresses = [f"[{each}]:{port}" if ":" in each else f"{each}:{port}" for each in hosts]
         found = await asyncio.gather(*[self._status_at(address, errors) for address in addresses])
-        return [(address, status) for address, status in zip(addresses, found, strict=True) if status]
+        answers = dict(zip(addresses, found, strict=True))
+        if all(name != member.client for member in self._node.config.cluster.members):
+            # A node may listen on only one of its IPv4 and IPv6 addresses.
+            families = {each.startswith("[") for each, status in answers.items() if status is not None}
+            silent = [each for each, status in answers.items() if status is None]
+            self._unheard.update(each for each in silent if each.startswith("[") in families)
+        return [(address, status) for address, status in answers.items() if status]
 
     def _adopt(self, address: str, status: Status) -> None:
         local = [peer for each in members_in(status) if not is_exposed(peer := each[b"peer"].decode())]

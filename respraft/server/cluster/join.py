@@ -296,12 +296,16 @@ class Joining:
         raise ReplyError("ERR", f"no member of a cluster answers: {'; '.join(errors)}")
 
     async def _status_at(self, address: str, errors: list[str]) -> Status | None:
-        """Return the status of the member at an address. If there is none, add the reason to `errors`."""
+        """Return the status of the member at an address. If there is none, add the reason to `errors`.
+
+        The result is then {} if a node says that it belongs to no cluster, and None otherwise.
+        """
         try:
             status = fields_of(await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login))
             if status[b"members"]:
                 return status
             errors.append(f"{address}: this node belongs to no cluster")
+            return {}
         except NoAnswer as error:
             errors.append(str(error))
             self._timed_out |= isinstance(error.__cause__, TimeoutError) and not isinstance(

@@ -8,6 +8,7 @@ from typing import Any, cast
 import pytest
 
 from respraft.config.loader import parse
+from respraft.net.resolver import Resolver
 from respraft.raft.configuration import Configuration, Member
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster import auto_join, join
@@ -140,3 +141,22 @@ def test_a_silent_node_may_have_a_cluster(
     with pytest.raises(ReplyError, match="no member of a cluster answers") as error:
         asyncio.run(SelfJoining(cast(Any, EmptyNode(tmp_path, [], []))).ask_a_member())
     assert isinstance(error.value, NoCluster) != is_silent
+
+
+@pytest.mark.parametrize(("other", "waits"), [("127.0.0.2", False), ("127.0.0.3", True), ("::1", False)])
+def test_no_cluster_forms_while_a_pod_of_the_headless_service_does_not_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, other: str, waits: bool
+) -> None:
+    async def ask(address: str, *words: str, **login: object) -> Any:
+        if address not in ("127.0.0.1:7001", "127.0.0.2:7001"):
+            raise CannotConnect(f"cannot connect to {address}")
+        return [b"members", []]
+
+    node = EmptyNode(tmp_path, [], [])
+    node.config = parse(SETTINGS.replace("DIR", str(tmp_path)).replace("127.0.0.1:7001", "pods:7001"))
+    monkeypatch.setattr(join, "ask", ask)
+    monkeypatch.setattr(auto_join, "RESOLVER", Resolver(lambda _name: ["127.0.0.1", other], timeout_s=60))
+    with pytest.raises(ReplyError, match="no member of a cluster answers") as error:
+        asyncio.run(SelfJoining(cast(Any, node)).ask_a_member())
+    assert isinstance(error.value, NoCluster) != waits
+    assert (f"while {other}:7001 may have the data" in error.value.text) == waits
