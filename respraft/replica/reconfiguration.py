@@ -253,6 +253,9 @@ class Reconfigurator:
                 self._change(change_id, action, linked)
                 return
             for member in new_members:
+                if member.incarnation and member == self.invited.get(member.id):
+                    # It must keep its id, because the earlier request may still add it.
+                    raise ChangeInProgress(f"node {member.id} is being added already; try again")
                 if member.id in self.invited:
                     raise IdUsed(
                         f"node id has already been used in this cluster: another node is being added as "

@@ -122,6 +122,16 @@ def test_another_node_that_is_connected_already_is_refused_once() -> None:
     assert len(responses) == 1
 
 
+def test_a_node_that_asks_again_while_it_is_invited_keeps_its_id() -> None:
+    core = Cluster(3).leader().core
+    responses: list[AdminResponse] = []
+    reconfigurator = Reconfigurator(core, lambda _to, response: responses.append(response))
+    for number, incarnation in enumerate((7, 7, 8)):
+        action = AddMember(member(4, incarnation=incarnation))
+        reconfigurator.execute(AdminRequest(core.node_id, core.term, (1, number), action), {}, now_ms=0.0)
+    assert [response.code for response in responses] == ["ChangeInProgress", "IdUsed"]
+
+
 def test_a_refused_change_has_a_reason_and_changes_nothing() -> None:
     cluster = Cluster()
     before = applied(cluster.nodes[1])
