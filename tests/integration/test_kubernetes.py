@@ -50,8 +50,7 @@ def settle(pods: Pods, *expected: int) -> dict[int, int]:
     return found
 
 
-def lose_volumes(pods: Pods, *lost: int) -> None:
-    pods.kill(*lost)
+def start_empty(pods: Pods, *lost: int) -> None:
     for pod in lost:
         pods.wipe(pod)
         pods.nodes[pod].output.unlink()
@@ -70,7 +69,8 @@ def test_a_stateful_set_grows_heals_shrinks_and_recovers(pods: Pods) -> None:
     assert settle(pods, 1, 2, 3) == {1: 1, 2: 2, 3: 3}
 
     # The founder with the lowest id loses its volume, and then has the id that pod 4 has in its file.
-    lose_volumes(pods, 1)
+    pods.kill(1)
+    start_empty(pods, 1)
     assert settle(pods, 1, 2, 3) == {1: 4, 2: 2, 3: 3}
     pods.start(4, 5)
     grown = settle(pods, 1, 2, 3, 4, 5)
@@ -94,8 +94,10 @@ def test_a_stateful_set_grows_heals_shrinks_and_recovers(pods: Pods) -> None:
     assert list(pods.nodes[5].data.glob("node/set-aside-*/raft"))
 
     # All founders are empty, but other pods have the data. The operator recovers from one of them.
-    pods.kill(5)
-    lose_volumes(pods, 1, 2, 3)
+    pods.kill(1, 2, 3, 5)
+    # If pod 4 leads, it would begin to add them until it notices that it has no quorum.
+    eventually(lambda: not ask(pods, 4, "RAFT.STATUS")["leader_id"], what="it knows no leader")
+    start_empty(pods, 1, 2, 3)
     wait_without_cluster(pods, 1, 2, 3)
     pods.execute(4, "touch /data/hold && rm /tmp/respraft.toml")
     assert pods.stop(4) == 0
