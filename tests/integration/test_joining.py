@@ -1,12 +1,13 @@
 """Nodes that join by `cluster.join`, and addresses that are announced."""
 
+import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from tests.integration.certificates import Files
-from tests.integration.cluster import Cluster, ClusterFactory
+from tests.integration.cluster import STEADY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_ports
 from tests.integration.test_membership import address, peer_address, run
@@ -74,15 +75,16 @@ def test_the_cluster_follows_the_addresses_that_a_member_announces(steady_cluste
     assert run(cluster, leader, "RAFT.NODE", "ADD", 0, address(cluster, 4)) == [4, "test"]
 
 
-def test_a_copy_of_a_member_does_not_take_its_place(steady_cluster: Cluster, tmp_path: Path) -> None:
-    cluster = steady_cluster
+def test_a_copy_of_a_member_does_not_take_its_place(make_cluster: ClusterFactory, tmp_path: Path) -> None:
+    cluster = make_cluster(settings={**STEADY, "peer": {"handshake_timeout_ms": 30_000}}).start()
     leader, [copied, _] = cluster.leader(), cluster.followers()
     before = addresses_of(cluster, leader, copied)
     original = cluster.nodes[copied]
     eventually((original.data / "announced.json").exists, what="it has noted its addresses")
-    assert cluster.stop(copied) == 0
+    cluster.pause(copied)  # As for a snapshot of its disk. After a restart, peers would refuse the copy.
+    os.waitid(os.P_PID, cluster.pid(copied), os.WSTOPPED)
     shutil.copytree(original.directory, tmp_path / "copy")
-    cluster.start(copied)
+    cluster.resume(copied)
 
     copy = cluster.nodes[4] = replace(original, directory=tmp_path / "copy", process=None)
     cluster.move(4)

@@ -16,7 +16,7 @@ without the replaced one, and the new node votes only when it has caught up. Wit
 
 **No second cluster.** The listed node that would form one never does so after it has seen a node with data.
 Its data directory has a note of that, because the other node may be away at the next look. It also waits
-while only some addresses of a name answer: the others may be pods that still check their logs, or are cut off.
+while only some addresses of a name answer: the others may be pods that check their logs, or are cut off.
 
 **No living member is replaced.** The leader must find the new node at the member's own address, and must not
 have heard from the member for an election timeout (`replica/reconfiguration.py`).
