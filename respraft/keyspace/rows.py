@@ -582,7 +582,7 @@ class Rows:
         """Evict the oldest rows of the read cache. Return whether it is empty."""
         before = self._read.size
         evicted = self._read.evict(rows_max)
-        assert evicted or not before, "the read cache is miscounted"
+        assert evicted or not (before and rows_max), "the read cache is miscounted"
         self._tally.read_bytes -= before - self._read.size
         return not self._read.size
 
