@@ -13,17 +13,21 @@ groups:
           or on (job, namespace, instance) (last_over_time(respraft_has_leader[1d]) * 0 unless on (namespace, instance) respraft_has_leader)
           or on (job, namespace, instance) (max_over_time(up{job=~".*respraft.*"}[3d]) == 0 and up)
 
+      # Exists for each member that answers and knows a leader. The next two rules must agree on that, so they do not ask
+      # the metrics again: a scrape can end between two rules.
+      - record: respraft:serving
+        expr: respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1
+
       # Exists while all members of a cluster answer and know a leader.
       - record: respraft:complete
         expr: >-
-          count by (job, namespace) (respraft_has_leader == 1 and respraft:up == 1 unless respraft_is_removed == 1)
-          == max by (job, namespace) (respraft_members and respraft_has_leader == 1 unless respraft_is_removed == 1)
+          count by (job, namespace) (respraft:serving) == max by (job, namespace) (respraft_members and respraft:serving)
 
       # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
       - record: respraft:removal
         expr: >-
           group by (job, namespace, instance) (respraft_is_removed == 1)
-          or group by (job, namespace, instance) (respraft_has_leader == 1 and respraft:up == 1) * 0
+          or group by (job, namespace, instance) (respraft:serving) * 0
           or group by (job, namespace, instance) (
           (respraft:up unless respraft_members == 0) and on (job, namespace) respraft:complete)
 
