@@ -100,6 +100,18 @@ def add_to_server(parser: argparse.ArgumentParser) -> None:
     """Add the arguments, and a `--help` that explains the common ones and lists the others."""
     parser.add_argument("-h", "--help", action=_Help, nargs=0, help="show this help message and exit")
     _add(parser, explained=True)
+    _add_first_file(parser)
+
+
+def add_to_tool(parser: argparse.ArgumentParser, *, first_file: bool = True) -> None:
+    """Add the arguments to a command that works on the data directory of a node."""
+    parser.description = f"{parser.description} {SAME_AS_SERVER}"
+    _add(parser, explained=False)
+    if first_file:
+        _add_first_file(parser)
+
+
+def _add_first_file(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "first_file",
         action=_File,
@@ -108,21 +120,6 @@ def add_to_server(parser: argparse.ArgumentParser) -> None:
         metavar="FILE",
         help="the same as --config FILE",
     )
-
-
-def add_to_tool(parser: argparse.ArgumentParser, *, first_file: bool = True) -> None:
-    """Add the arguments to a command that works on the data directory of a node."""
-    parser.description = f"{parser.description} {SAME_AS_SERVER}"
-    _add(parser, explained=False)
-    if first_file:
-        parser.add_argument(
-            "first_file",
-            action=_File,
-            nargs="?",
-            type=file_name,
-            metavar="FILE",
-            help="the same as --config FILE",
-        )
 
 
 def describe(parser: argparse.ArgumentParser, *, briefly: bool) -> None:

@@ -9,7 +9,6 @@ or is an error, the last good addresses stay in use. They are kept in memory onl
 
 import asyncio
 import contextlib
-import ipaddress
 import logging
 import socket
 import threading
@@ -20,6 +19,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from respraft.net.limited_log import LimitedLog
+from respraft.net.url import is_ip_address
 
 LOOKUP_S: Final = 12.0
 """How long to wait for the first address of a name. A name server that is down costs 5 s, and there may be
@@ -89,7 +89,7 @@ class Resolver:
 
     async def resolve(self, host: str) -> list[str]:
         """Return the numeric addresses of a host. Raises LookupFailed."""
-        if _is_numeric(host):
+        if is_ip_address(host):
             return [host]
         with self._lock:
             name = self._name(host)
@@ -102,7 +102,7 @@ class Resolver:
 
     def resolve_at_start(self, host: str, timeout_s: float = START_S) -> list[str]:
         """As `resolve`, but it blocks. No thread is left when it returns, so the process may fork."""
-        if _is_numeric(host):
+        if is_ip_address(host):
             return [host]
         lookup: Future[None] = Future()
         with self._lock:
@@ -188,14 +188,6 @@ class Resolver:
 
 RESOLVER: Final = Resolver()
 """For all nodes of this process."""
-
-
-def _is_numeric(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 async def _wait(lookup: Future[None], seconds: float) -> None:
