@@ -10,13 +10,14 @@ cluster. A switch stays as long as an entry of a lower level can be replayed.
     1       0.1.0. A new cluster begins here
     2       0.2.0
     3       0.3.0
+    4       0.4.0
 
 The rows of e3e9476 need a conversion, not a switch: see `keyspace/first_release.py`.
 """
 
 from typing import Final
 
-FEATURE_LEVEL: Final = 3
+FEATURE_LEVEL: Final = 4
 """The highest level that this release supports. A release with a new switch, command, peer message or row
 format needs a level that no earlier release has."""
 
@@ -27,8 +28,8 @@ LONG_COMMANDS_LEVEL: Final = 3
 """From this level on, a node accepts commands and transactions that only a worker can run."""
 
 
-class _Released:
-    """The switches of the levels that are released. They do not change any more."""
+class _Level2:
+    """The switches up to level 2. Those of a released level do not change any more."""
 
     def __init__(self, level: int) -> None:
         self.level: Final = level
@@ -61,13 +62,11 @@ class _Released:
         """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
 
 
-class _NewerRedis(_Released):
-    """The switches that bring what Redis and Valkey have added or changed since Redis 7.0."""
+class _NewerRedis(_Level2):
+    """The switches of level 3 that bring what Redis and Valkey have added or changed since Redis 7.0."""
 
     def __init__(self, level: int) -> None:
         super().__init__(level)
-
-        # Level 3.
 
         self.redis_7_4: Final = level >= 3
         """The version, replies, errors and number formats are those of Redis 7.4, not of 7.0."""
@@ -98,13 +97,11 @@ class _NewerRedis(_Released):
         """Scripts can call INFO server (`engine/script_commands.py`)."""
 
 
-class Compat(_NewerRedis):
-    """The switches of one feature level. Get one from `at_level`."""
+class _Level3(_NewerRedis):
+    """The other switches of level 3."""
 
     def __init__(self, level: int) -> None:
         super().__init__(level)
-
-        # Level 3.
 
         self.charges_rows: Final = level >= 3
         """Writes pay for the bytes of their rows and replies, and a scan for keys pays for expired ones only
@@ -156,6 +153,18 @@ class Compat(_NewerRedis):
         """No state has rows of e3e9476, unless it is marked for their conversion."""
         self.files_for_large_values: Final = level >= 3
         """The log has payload files (`storage/log_payloads.py`), and the state has blob files."""
+
+
+class Compat(_Level3):
+    """The switches of one feature level. Get one from `at_level`."""
+
+    def __init__(self, level: int) -> None:
+        super().__init__(level)
+
+        # Level 4.
+
+        self.records_dropped_once: Final = level >= 4
+        """A long write that is dropped stores its error as the reply of its RAFT.ONCE number."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from importlib.util import find_spec
 from typing import Any, Final
 
-VERSION: Final = "0.3.0"
+VERSION: Final = "0.4.0"
 
 _SIGNS_OF_A_PROFILE: Final = ("--enable-optimizations", "-fprofile-use", "-fprofile-instr-use")
 """The option of Python's `configure`, and the flags of gcc and clang that it leads to."""
