@@ -15,7 +15,10 @@ from tests.fixtures.record import run_library, run_respraft, shown, unpacked
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
 
-LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{commit}" for commit in COMMITS.values()]]
+MISREADING: Final = ("0.1.0", "0.2.0")
+"""The releases that use a directory of the first release without converting its large strings."""
+
+LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{COMMITS[release]}" for release in MISREADING]]
 
 
 def assert_shows(cluster: Cluster, path: Path, *, strings_only: bool = False) -> None:
