@@ -22,6 +22,10 @@ COMPILED := $(CURDIR)/build/installed
 RUN_COMPILED := env PYTHONSAFEPATH=1 PYTHONPATH=$(COMPILED):$(CURDIR)
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
+# Where `make tools` puts the programs that Debian lacks.
+TOOLS := $(CURDIR)/build/bin
+export PATH := $(PATH):$(TOOLS)
+
 # Tests start hundreds of nodes, and a node starts twice as fast from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 # One worker for each core, and at most four: with more clusters at a time, nodes are so slow that elections begin.
@@ -32,8 +36,8 @@ TARGET ?= requests
 JOBS ?= $(shell nproc)
 
 .DEFAULT_GOAL := help
-.PHONY: help cluster compile wheel test test-all test-compiled lint format bench sim mutations chaos overload attack costly \
-	soak applications differential moving redis-suite fuzz generate clean
+.PHONY: help cluster compile wheel tools test test-all test-compiled lint format bench sim mutations chaos overload attack \
+	costly soak applications differential moving redis-suite fuzz generate clean
 
 help: ## List the commands
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(firstword $(MAKEFILE_LIST))
@@ -52,6 +56,9 @@ compile: $(COMPILED)/.installed ## Compile the modules that decide the speed, fo
 wheel: | $(BIN)/python ## Build a wheel in dist/, which installs at once on hosts with the same Python and processor
 	@$(PIP) wheel --no-deps --wheel-dir dist .
 	@ls -t dist/respraft-*.whl | head -n 1
+
+tools: ## Install the programs without which some tests are skipped. Needs Debian, root or sudo, and micromamba
+	@.ci/tools
 
 test: $(INSTALLED_TEST) ## Run the quick tests. A path or -k in ARGS runs what it names; ARGS="-n 0 ..." runs one at a time
 	$(BIN)/python -m pytest --quick $(PARALLEL) $(ARGS)

@@ -9,7 +9,6 @@ something of the host and nothing of the code.
 import gc
 import os
 import shutil
-from importlib.util import find_spec
 from typing import Final
 
 import pytest
@@ -34,6 +33,9 @@ COMPILED: Final = (
 
 NEW_SEEDS: Final = "new-seeds"
 """The profile of `make differential`: --hypothesis-seed decides the examples."""
+
+NOT_INSTALLED: Final = "which this host does not have"
+"""The end of the reason why a test is skipped without its tool."""
 
 settings.register_profile(
     "respraft", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
@@ -78,10 +80,22 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if (interpreted := item.get_closest_marker("interpreted")) and version.kind() == "compiled":
         pytest.skip(*interpreted.args)
     names = [name for mark in item.iter_markers("requires_tool") for name in mark.args]
-    missing = [name for name in names if shutil.which(name) is None and find_spec(name) is None]
+    missing = [name for name in dict.fromkeys(names) if shutil.which(name) is None]
     if not missing:
         return
-    reason = f"needs {', '.join(missing)}, which this host does not have"
+    reason = f"needs {', '.join(missing)}, {NOT_INSTALLED}"
     if os.environ.get("RESPRAFT_REQUIRE_TOOLS") == "1":
         pytest.fail(reason, pytrace=False)
     pytest.skip(reason)
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """End the output with the number of skipped tests, and the command that gets their tools."""
+    reporter = config.pluginmanager.get_plugin("terminalreporter")
+    skipped = reporter.stats.get("skipped", []) if reporter else []
+    without_tool = sum(NOT_INSTALLED in report.longreprtext for report in skipped)
+    if without_tool and not hasattr(config, "workerinput"):
+        reporter.write_line(
+            f"Skipped tests: {len(skipped)}, of which {without_tool} need a program that this host lacks. "
+            "`make tools` installs those programs."
+        )

@@ -17,12 +17,12 @@ from respraft.cli.bench import LoadFailed
 
 ROWS = applications.workloads()
 
+requires_redis = pytest.mark.requires_tool("redis-server", "redis-benchmark")
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RedisServer]:
     server = RedisServer()
-    if reason := server.missing():
-        pytest.skip(reason)
     try:
         server.start(tmp_path_factory.mktemp("applications") / "redis")
         yield server
@@ -51,6 +51,7 @@ def run(server: RedisServer, workload: Workload) -> Measurement:
     "row", [row for row in ROWS if row.command not in (BULLMQ, IDLE)], ids=lambda row: row.title
 )
 @pytest.mark.usefixtures("client")
+@requires_redis
 def test_each_row_has_its_effect(server: RedisServer, row: Workload) -> None:
     workload = row if row.scene == "locks" else replace(row, keys=20)
     applications.load(server.endpoint(), workload)
@@ -59,6 +60,7 @@ def test_each_row_has_its_effect(server: RedisServer, row: Workload) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("scene", "calls"), [("limiter", 3), ("job", 9)])
+@requires_redis
 def test_a_script_makes_as_many_calls_as_its_row_says(
     server: RedisServer, client: redis.Redis, scene: str, calls: int
 ) -> None:
@@ -72,6 +74,7 @@ def test_a_script_makes_as_many_calls_as_its_row_says(
     assert f"({calls} calls" in workload.title
 
 
+@requires_redis
 def test_an_error_reply_fails_the_row(server: RedisServer, client: redis.Redis) -> None:
     client.set("jobs:id", "not a number")
     applications.load(server.endpoint(), small("job"))
@@ -81,11 +84,13 @@ def test_an_error_reply_fails_the_row(server: RedisServer, client: redis.Redis) 
 
 @pytest.mark.parametrize("scene", ["locks", "many keys"])
 @pytest.mark.usefixtures("client")
+@requires_redis
 def test_refused_locks_and_missed_keys_fail_the_row(server: RedisServer, scene: str) -> None:
     with pytest.raises(LoadFailed, match="of 100 requests had their effect"):
         run(server, small(scene))
 
 
+@requires_redis
 def test_other_data_than_the_row_names_fails_it(server: RedisServer, client: redis.Redis) -> None:
     applications.load(server.endpoint(), small("hashes"))
     client.set("another", "key")
@@ -95,6 +100,7 @@ def test_other_data_than_the_row_names_fails_it(server: RedisServer, client: red
 
 @pytest.mark.slow
 @pytest.mark.parametrize("rate", [0, 5000])
+@requires_redis
 def test_the_paced_generator_sends_each_request_and_fails_at_a_miss(
     server: RedisServer, client: redis.Redis, rate: int
 ) -> None:

@@ -1,6 +1,7 @@
 """The report of a run: one HTML page without outside resources."""
 
 import inspect
+import shutil
 import subprocess
 import time
 from collections import Counter, defaultdict
@@ -186,6 +187,8 @@ def _about(about: About) -> str:
 
 def _commit() -> str:
     """Return the last commit that changed the server."""
+    if shutil.which("git") is None:
+        return "unknown"
     command = ["git", "log", "-1", "--format=%h", "--", "respraft"]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     return done.stdout.strip() or "unknown"

@@ -26,6 +26,7 @@ def redis_cli(cluster: Cluster, *arguments: str) -> str:
 
 
 @pytest.mark.quick
+@pytest.mark.requires_tool("redis-cli")
 def test_clients_need_the_password_and_nodes_join_with_it(
     make_cluster: ClusterFactory, tmp_path: Path
 ) -> None:

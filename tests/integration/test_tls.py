@@ -27,6 +27,7 @@ def serial_number(cluster: Cluster, files: Files) -> int:
 
 
 @pytest.mark.quick
+@pytest.mark.requires_tool("redis-cli")
 def test_clients_and_nodes_use_tls(make_cluster: ClusterFactory, files: Files) -> None:
     cluster = make_cluster(settings=files.settings("required")).start()
     for node_id in cluster.nodes:
