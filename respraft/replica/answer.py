@@ -46,6 +46,26 @@ class Answer(msgspec.Struct, frozen=True, gc=False):
     index: Index = 0  # The log entry with the group's writes; 0 if it has none.
     position: int = 0  # The position of the first write in that entry.
 
+    def check(self, commands: int) -> None:
+        """Raise AssertionError unless each of so many commands has a reply, is refused, or is `unrun`.
+
+        Replies have no ids. With one too few or too many, all later commands would get wrong ones.
+        """
+        missing = self.count - len(self.replies)
+        if self.count + len(self.unrun) != commands or missing < 0 or (missing and self.refusal is None):
+            raise AssertionError(
+                f"a group of {commands} commands has got {len(self.replies)} of {self.count} replies, and "
+                f"{len(self.unrun)} reads to submit again. This is a defect of respraft: report it"
+            )
+
+
+def answer_of(group: CommandGroup, replies: Sequence[Reply], index: Index = 0, position: int = 0) -> Answer:
+    """Return the answer to a group from the replies to its commands, or to the first ones of its reads."""
+    unrun = [command for _, command in group.reads[len(replies) :]] if len(replies) < group.count else ()
+    if group.replies:
+        replies = [*group.replies, *replies]
+    return Answer(group.client, len(replies), replies, None, unrun, index, position)
+
 
 def refuse(groups: Iterable[CommandGroup], reason: Refusal) -> list[Answer]:
     """Return an answer for each group that gives its client `reason` instead of the missing replies."""

@@ -6,7 +6,7 @@ The payload holds the writes only. The batch keeps the groups, and with them the
 from collections.abc import Sequence
 
 from respraft.raft.message import Index
-from respraft.replica.answer import Answer, Refusal, refuse
+from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.payload import EMPTY, KIND_BATCH, KIND_LONG, Body
 from respraft.replica.state_machine import AttachedRead, Command, Reply
@@ -124,16 +124,13 @@ class Batch:
             index: The log entry of the batch.
         """
         groups = self.groups
-        if len(groups) == 1 and not groups[0].replies:
-            return [Answer(groups[0].client, len(replies), replies, None, (), index)]
+        if len(groups) == 1:
+            return [answer_of(groups[0], replies, index)]
         out = []
         start = position = 0
         for group in groups:
             count = group.count
-            part = replies[start : start + count]
-            if group.replies:
-                part = [*group.replies, *part]
-            out.append(Answer(group.client, len(part), part, None, (), index, position))
+            out.append(answer_of(group, replies[start : start + count], index, position))
             start += count
             position += len(group.writes)
         return out

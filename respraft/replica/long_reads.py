@@ -171,6 +171,8 @@ class LongReads:
 
     def _run_at_entry(self, group: CommandGroup, earlier: list[Reply]) -> list[Answer]:
         """Submit a group of reads again from its long read on, which has met a key that is expiring."""
-        group.keep(earlier)
+        kept = len(group.replies)
+        group.replies = earlier[:kept]  # The same ones, without placeholders.
+        group.keep(earlier[kept:])
         refusal = self._at_entry(group)
         return [] if refusal is None else refuse([group], refusal)

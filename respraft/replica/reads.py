@@ -16,7 +16,7 @@ from typing import cast
 from respraft.raft.message import Index, NodeId, ReadIndexRequest, ReadIndexResponse
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import Role
-from respraft.replica.answer import Answer, Refusal, refuse
+from respraft.replica.answer import Answer, Refusal, answer_of, refuse
 from respraft.replica.applier import Applier
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.replica.long_reads import LongReads
@@ -177,14 +177,10 @@ class Reads:
             part = replies[start : start + count]
             if has_long:
                 self._long_reads.note(group, part[-1:], self._now_ms)
-            if len(part) == count:
-                answers.append(Answer(group.client, count, part))
-            elif part:
-                unrun = [command for _, command in group.reads[len(part) :]]
-                answers.append(Answer(group.client, len(part), part, None, unrun))
-            else:
+            if count and not part:
                 self._leave(groups[place:])
                 break
+            answers.append(answer_of(group, part))
             start += count
         return answers
 

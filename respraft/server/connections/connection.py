@@ -5,7 +5,8 @@
 
 **Order.** A client has at most one group in flight. Its later commands wait in the queue. So replies leave in
 the order of the commands. A group ends before a local command, because that may change the connection
-(SELECT, HELLO) or return facts about it. PING and ECHO are part of groups.
+(SELECT, HELLO) or return facts about it. PING and ECHO are part of groups. An answer without exactly one
+reply for each command closes the connection.
 
 **Speed.** All steps work on groups and not on single commands: one submission, one encoding, one write.
 
@@ -102,6 +103,7 @@ class ClientConnection(ClientSocket):
         self._ask: Ask | None = None  # What the local command in flight waits for.
         self._submitted = 0  # Number of commands in the group in flight.
         self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
+        self._replies_due = 0  # For what is in flight. A whole transaction counts once.
         self._limits = limits
         self._authenticated = True
         self._never_logged_in = False  # True: the client has the low limits of `gate.py`.
@@ -348,6 +350,7 @@ class ClientConnection(ClientSocket):
 
     def _submit(self, group: CommandGroup, count: int) -> ReplyError | None:
         """Submit a group that was made of `count` commands of the client. Return None, or a refusal."""
+        self._replies_due = group.count
         refusal = self._server.submit(group)
         if refusal is not None:
             return self._server.refusal_error(refusal)
@@ -415,6 +418,7 @@ class ClientConnection(ClientSocket):
     def _await(self, reply: Deferred) -> None:
         """Answer the client when a reply is there."""
         self.in_flight = True
+        self._replies_due = 1
         self._queue.waits = True
         self.resume_reading()
         # `_proceed` must end before the reply is handled, even if the reply is already there.
@@ -423,7 +427,12 @@ class ClientConnection(ClientSocket):
             self.end_wait()
 
     def answer(self, answer: Answer) -> None:
-        """Write the replies to the group in flight, and continue with the next commands."""
+        """Write the replies to the group in flight, and continue with the next commands.
+
+        Raises:
+            AssertionError: The answer does not fit the group. The caller closes the connection.
+        """
+        answer.check(self._replies_due)
         self.in_flight = self._queue.waits = False
         self._scheduler.answered(self._submitted)
         self._submitted = 0

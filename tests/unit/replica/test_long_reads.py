@@ -11,7 +11,9 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
 from respraft.keyspace import sorted_sets
 from respraft.keyspace.keyspace import COPIED_BYTES_MAX
+from respraft.raft.message import ReadIndexResponse
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.gate import FOLLOWERS_MS_MIN
 from respraft.resp.replies import OK, RESP3, encode_all
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_interface import END
@@ -275,3 +277,51 @@ def test_a_long_read_counts_once(one):
     usage = one.node.machine.meter.usage()
     assert [usage[name].calls for name in ("sintercard", "get", "set")] == [2, 1, 2]
     assert one.node.machine.meter.lookups.hits == 5
+
+
+@pytest.mark.interpreted("mypyc compiles the lowered limit into the code")
+@pytest.mark.parametrize(
+    ("read", "reply", "workers"),
+    [
+        ([b"SCARD", b"copy"], 200, 0),
+        (LONG.encode().split(), 200, 1),
+        (encode_transaction([LONG.encode().split(), [b"GET", b"short"]], [0, 0]), [200, None], 2),
+    ],
+    ids=["short", "long", "long, and needs a log entry"],
+)
+def test_a_snapshot_between_a_long_write_and_the_reads_behind_it_drops_no_reply(
+    monkeypatch, read, reply, workers
+):
+    cluster = Cluster(level=FEATURE_LEVEL)
+    cluster.until(lambda: all(node.replica.allows(FEATURE_LEVEL) for node in cluster.live()))
+    leader, (other, late) = cluster.leader(), cluster.followers()
+    cluster.ask(leader.id, [b"SADD", b"big", *MEMBERS], "SET a A")
+    monkeypatch.setattr(budget, "FIRST_TRY_WORK_MAX", 100)
+    monkeypatch.setattr(budget, "FIRST_TRY_READ_WORK_MAX", 100)
+
+    def end_workers(*nodes):
+        for task in [task for node in nodes for task in node.workers.tasks]:
+            task.state = TaskState.DONE
+        cluster.settle()
+
+    writes = [[b"SET", b"b", b"B"], [b"SADD", b"copy", *MEMBERS]]
+    reads = [(1, [b"GET", b"b"]), (2, [b"GET", b"a"]), (2, read)]
+    late.replica.submit(CommandGroup("client", 0, writes, reads, 100))
+    cluster.until(lambda: all(node.workers.tasks for node in cluster.live()))
+    end_workers(leader, other)
+    cluster.advance(FOLLOWERS_MS_MIN + 100)
+    cluster.lose = lambda sent: sent.to == late.id
+    end_workers(late)
+    cluster.ask(leader.id, "SET short 1 PX 50")
+    cluster.lose = lambda sent: sent.to == late.id and not isinstance(sent.message, ReadIndexResponse)
+    assert cluster.install(late, cluster.take_snapshot(leader, late.id))
+    cluster.turn(late)
+    cluster.now_ms += 100  # The key expires, and no entry says so.
+    cluster.settle()
+    cluster.lose = lambda _sent: False
+    for _ in range(workers):
+        cluster.until(lambda: late.workers.tasks)
+        end_workers(late)
+    [answer] = late.answers["client"]
+    answer.check(5)
+    assert encode_all(answer.replies, RESP3) == encode_all([OK, b"B", 200, b"A", reply], RESP3)

@@ -15,6 +15,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import NeedsLog
 from respraft.engine.table import CommandTable
+from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.command_group import CommandGroup
@@ -846,3 +847,24 @@ def test_other_nodes_hear_of_a_subscription_before_the_client_has_its_reply(peer
     subscriptions.subscribe(peer.connection, subscriptions.channels, b"news")
     peer.send("SUBSCRIBE news")
     assert written == [b""] and peer.take()
+
+
+@pytest.mark.parametrize(
+    ("count", "replies", "refusal", "unrun"),
+    [
+        (1, [b"a"], None, []),
+        (3, [b"a", b"b", b"c"], None, []),
+        (2, [b"a"], None, []),
+        (2, [b"a", b"b"], None, [[b"GET", b"b"]]),
+        (1, [], Refusal.BUSY, []),
+        (2, [b"a", b"b", b"c"], Refusal.BUSY, []),
+    ],
+)
+def test_an_answer_without_one_reply_for_each_command_closes_the_connection(
+    peer: Peer, caplog: pytest.LogCaptureFixture, count: int, replies: Any, refusal: Any, unrun: Any
+) -> None:
+    peer.send("GET a", "GET b")
+    peer.send("GET c")
+    give([Answer(peer.connection, count, replies, refusal, unrun)])
+    assert (peer.take(), peer.transport.closed, len(peer.owner.groups)) == (b"", "aborted", 1)
+    assert "a group of 2 commands" in caplog.text
