@@ -8,7 +8,7 @@ by an id that the client chooses, and a sequence number: 1, 2, 3 and so on.
     RAFT.ONCE shop-f3a9 1 DECRBY balance 30     ->  70, and the balance is still 70
 
 An error is a reply too. The last sequence number of a client is kept permanently, but its reply may be
-evicted (`OnceReplies`). A retry then gets the error EXECUTED.
+evicted (`OnceReplies`). A retry then gets the error EXECUTED. `engine/once.py` has the rules.
 
 RAFT.REVISION and RAFT.IF change a key only if nobody else has changed it. Every change gives a key a new
 revision, and revisions grow across all keys. So the revision of a lock can be its fencing token: a resource
@@ -18,28 +18,15 @@ that remembers the highest token refuses every older holder.
     RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
 """
 
-from typing import Final
-
-import msgspec
-
-from respraft.engine.arguments import parse_from
 from respraft.engine.context import Context
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
 from respraft.engine.numbers import parse_int64
+from respraft.engine.once import run_once
 from respraft.engine.revisions import holds, revision_of
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
-
-CLIENT_ID_BYTES_MAX: Final = 128
-"""An id stays on disk permanently. This is enough for a host name, a process id and a random number."""
-
-REPLY_BYTES_MAX: Final = 64 << 10
-"""A longer reply is not kept, because it would take the place of hundreds of others."""
-
-_encode: Final = msgspec.msgpack.Encoder().encode
-_decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
+from respraft.resp.replies import Reply
 
 
 @own_command(
@@ -56,20 +43,7 @@ _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 )
 def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
-    client, sequence = args[1], parse_from(args[2], 1, "sequence must be an integer from 1 on")
-    if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
-        raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
-    last = ctx.keyspace.executed.last(client)
-    if sequence <= last:
-        return _first_reply(ctx, client, sequence)
-    if sequence > last + 1:
-        raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
-    try:
-        reply = ctx.executor.call_wrapped(args[3:])
-    except ReplyError as limit:
-        reply = limit.caught()
-    ctx.keyspace.executed.add(client, sequence, _stored(reply), ctx.revision)
-    return reply
+    return run_once(ctx.keyspace.executed, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
 
 
 @own_command(
@@ -105,18 +79,3 @@ def if_(ctx: CallingContext, args: Args) -> Reply:
         why = "fields of the key have expired" if found == expected else f"the key has revision {found}"
         raise ReplyError("CHANGED", f"{why}. The command was not executed")
     return ctx.executor.call_wrapped(args[3:])
-
-
-def _first_reply(ctx: Context, client: bytes, sequence: int) -> Encoded:
-    stored = ctx.keyspace.executed.reply(client, sequence)
-    if stored is None:
-        text = "this request was executed once, earlier. Its reply is not kept any more"
-        raise ReplyError("EXECUTED", text)
-    forms = _decode(stored)
-    return Encoded(forms[0], forms[-1])
-
-
-def _stored(reply: Reply) -> bytes | None:
-    """Return a reply as it is sent in RESP2 and RESP3, once if both are equal; None if it is too long."""
-    forms = [encode_short(reply, protocol, REPLY_BYTES_MAX) for protocol in (RESP2, RESP3)]
-    return None if None in forms else _encode(forms[: len(set(forms))])

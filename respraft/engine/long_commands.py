@@ -36,8 +36,9 @@ SHOWN_CALLS_MAX: Final = 10_000
 SHOWN_BYTES_MAX: Final = 1 << 20
 """MONITOR shows only the first calls of a long script, because the event loop formats them at once."""
 
-_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT")
-_WRAPPER_ARGUMENTS: Final = 3
+WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT")
+WRAPPER_ARGUMENTS: Final = 3
+"""These commands run another one, which follows after so many words."""
 
 _DROPPED: Final = {
     Verdict.KILLED: "a client has ended it",
@@ -77,10 +78,10 @@ def _innermost_names(command: Args) -> Iterator[bytes]:
     if command[0] == TRANSACTION and len(command) > 1:
         with suppress(msgspec.DecodeError):  # A faulty node has sent it.
             commands = decode_transaction(command).commands
-    for args in map(original, filter(None, commands)):
+    for args in filter(None, map(original, filter(None, commands))):
         at = 0
-        while args[at].upper() in _WRAPPERS and at + _WRAPPER_ARGUMENTS < len(args):
-            at += _WRAPPER_ARGUMENTS
+        while args[at].upper() in WRAPPERS and at + WRAPPER_ARGUMENTS < len(args):
+            at += WRAPPER_ARGUMENTS
         yield args[at].upper()
 
 
@@ -91,7 +92,7 @@ def busy_with(code: Code) -> ReplyError:
 
 
 def error_of(command: Args, verdict: Verdict, timeout_ms: int) -> ReplyError:
-    """Return the reply to a long command that was dropped."""
+    """Return the reply to a long command that was dropped. RAFT.ONCE stores it: a new text needs a switch."""
     if verdict is Verdict.KILLED:
         if code_in(command):
             return ReplyError("ERR", "Script killed by user with SCRIPT KILL... Nothing was changed")

@@ -22,6 +22,7 @@ from respraft.engine.executor import Executor
 from respraft.engine.long_commands import WRITE, Stopwatch, count_dropped, error_of
 from respraft.engine.long_reads import LongReadStarter
 from respraft.engine.long_writes import LongWriteRun
+from respraft.engine.once import record_dropped
 from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.scripting import ScriptUsage
@@ -230,11 +231,14 @@ class KeyspaceMachine:
         return self._executor.context.effects
 
     def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
-        """Count a long write that is dropped, and return its reply."""
+        """Count a long write that is dropped, and return its reply (`Machine.drop_long`)."""
         begun = self._long_write
         took_us = begun[1].took_us if begun is not None and begun[0] == write.index else 0.0
         count_dropped(self.meter, WRITE, write.command, took_us, verdict)
-        return error_of(write.command, verdict, self._keyspace.settings.long_command_timeout)
+        error = error_of(write.command, verdict, self._keyspace.settings.long_command_timeout)
+        if not self._compat.records_dropped_once:
+            return error
+        return record_dropped(self._executor, write.index, write.command, error)
 
     def checksum(self, replies: list[Outcome], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""

@@ -244,7 +244,10 @@ class Machine(Protocol):
         raise TypeError("the log has a long write, but this state machine has no workers")
 
     def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
-        """Return the reply to a long write that does not count. It may not have begun on this node."""
+        """Return the reply to a long write that does not count. It may not have begun on this node.
+
+        This may store the reply, the same on every node. `commit` follows.
+        """
         raise TypeError("the log has a long write, but this state machine has no workers")
 
     def checksum(self, replies: list[Reply], value: int) -> int:

@@ -114,7 +114,8 @@ def test_scripts_are_killed_inside_other_commands_and_as_reads(connect: Connect)
     watcher.sees("write", "EXEC")
     assert killer("FUNCTION KILL") == b"OK"
     assert [runner.read() for _ in range(4)][-1].startswith(KILLED)
-    assert runner("RAFT.ONCE me 1 EXISTS hidden") == 0
+    assert runner("RAFT.ONCE me 1 EXISTS hidden").startswith(KILLED)
+    assert runner("RAFT.ONCE me 2 EXISTS hidden") == 0
 
     for kill in ("SCRIPT KILL", "RAFT.KILL"):
         runner.send("EVAL_RO 'while true do end' 0")

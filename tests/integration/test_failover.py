@@ -79,10 +79,10 @@ def test_the_example_of_raft_once_goes_on_after_errors(cluster: Cluster) -> None
         client.execute("XGROUP", "CREATE", "s", "g", "0")
     with cluster.client(cluster.leader()) as operator:
         operator.config_set("long-command-timeout", 1)
-    with pytest.raises(redis.ResponseError, match="long-command-timeout"):  # Its number is undone with it.
+    with pytest.raises(redis.ResponseError, match="long-command-timeout"):
         client.execute("EVAL", "while true do end", 0)
     assert [client.execute("INCR", "payments") for _ in range(2)] == [1, 2]
-    assert client.sequence == 2  # Under a new id.
+    assert client.sequence == 5
 
 
 @dataclass(slots=True)

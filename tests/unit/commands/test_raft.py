@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.commands.raft import CLIENT_ID_BYTES_MAX, REPLY_BYTES_MAX
 from respraft.engine.budget import WRITE_WORK_MAX
+from respraft.engine.once import CLIENT_ID_BYTES_MAX, REPLY_BYTES_MAX
 from respraft.keyspace.once_replies import GENERATION_BYTES_MAX
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, encode

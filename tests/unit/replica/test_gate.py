@@ -14,7 +14,7 @@ from respraft.replica.answer import Refusal
 from respraft.replica.gate import ATTEMPTS_MAX, FOLLOWERS_MS_MIN, RETRY_MS
 from respraft.replica.message import ForwardRequest, WorkerReport
 from respraft.replica.state_machine import Verdict
-from respraft.resp.replies import OK
+from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state_interface import END
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.worker.interface import TaskState
@@ -267,3 +267,18 @@ def test_a_survivor_with_a_snapshot_from_before_the_verdict_writes_after_its_rec
     cluster.boot(survivor)
     cluster.form()
     assert cluster.ask(survivor.id, "INCR n") == [3]
+
+
+def test_the_error_of_a_dropped_request_is_its_reply_on_every_node_and_after_a_restart(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    request = [b"RAFT.ONCE", b"me", b"1", *LONG]
+    begin(cluster, leader, [request])
+    become(cluster, TaskState.DIED, leader)
+    cluster.crash(follower.id)
+    cluster.restart(follower.id)
+    cluster.advance(100)
+    [error] = leader.replies("long")
+    for node in cluster.live():
+        assert encode_all(cluster.ask(node.id, request), RESP2) == encode_all([error], RESP2)
+    assert values(cluster) == [None] * 3
+    assert len({node.machine.digest() for node in cluster.live()}) == 1

@@ -1,0 +1,141 @@
+"""The rules of RAFT.ONCE: when a request runs, and what is stored as its reply.
+
+`commands/raft.py` follows them for a request that runs. A long write that is dropped does not run, but its
+client is told that nothing was changed. Another copy of its request may be on its way through another node.
+So the error is stored as the reply, and that copy gets it, too.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from respraft.engine.acl_users import AS, DEFAULT, original
+from respraft.engine.arguments import parse_from
+from respraft.engine.definition import Args
+from respraft.engine.effects import PLACE_BITS
+from respraft.engine.executor import DEPTH_MAX, Executor
+from respraft.engine.long_commands import WRAPPER_ARGUMENTS, WRAPPERS
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import decode_transaction
+from respraft.keyspace.once_replies import OnceReplies
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
+
+CLIENT_ID_BYTES_MAX: Final = 128
+"""An id stays on disk permanently. This is enough for a host name, a process id and a random number."""
+
+REPLY_BYTES_MAX: Final = 64 << 10
+"""A longer reply is not kept, because it would take the place of hundreds of others."""
+
+DROPPED_REQUESTS_MAX: Final = 10_000
+"""So many requests of a dropped transaction get its error. They are stored on the event loop."""
+
+_NAME: Final = b"RAFT.ONCE"
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
+
+
+def run_once(executed: OnceReplies, args: Args, revision: int, run: Callable[[], Reply]) -> Reply:
+    """Return the stored reply of a request. If it is its client's next one, store what `run` returns first.
+
+    Raises:
+        ReplyError: The request is malformed or out of order, or its reply is not kept. Nothing is stored.
+    """
+    client, sequence = args[1], parse_from(args[2], 1, "sequence must be an integer from 1 on")
+    if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
+        raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
+    last = executed.last(client)
+    if sequence <= last:
+        return _first_reply(executed, client, sequence)
+    if sequence > last + 1:
+        raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
+    try:
+        reply = run()
+    except ReplyError as limit:
+        reply = limit.caught()
+    executed.add(client, sequence, _stored(reply), revision)
+    return reply
+
+
+def record_dropped(executor: Executor, index: int, command: Args, error: ReplyError) -> Reply:
+    """Store `error` as the reply of the requests in the dropped write of a long entry. Return its reply.
+
+    That is `error`, unless the write is a single request and another copy of it has a reply already.
+    """
+    keyspace = executor.context.keyspace
+    is_transaction = command[0] == TRANSACTION and len(command) > 1
+    reply: Reply = error
+    left = DROPPED_REQUESTS_MAX
+    keyspace.begin()
+    keyspace.allow_writes(allowed=True)
+    try:
+        for args in _may_have_requests(command) if is_transaction else [command]:
+            requests = _requests_in(executor, args)
+            left -= len(requests)
+            if left < 0:
+                break
+            reply = _fail(keyspace.executed, requests, index << PLACE_BITS, error)
+    finally:
+        keyspace.allow_writes(allowed=False)
+        keyspace.journal.clear()
+    return error if is_transaction else reply
+
+
+def _may_have_requests(transaction: Args) -> list[Args]:
+    """Return the commands of a transaction that names RAFT.ONCE. A large one is slow to decode."""
+    if _NAME in transaction[1].upper():
+        with suppress(msgspec.DecodeError):  # A faulty node has sent it.
+            return list(filter(None, decode_transaction(transaction).commands))
+    return []
+
+
+def _requests_in(executor: Executor, command: Args) -> list[Args]:
+    """Return the requests that a command would reach if all conditions of RAFT.IF held, outermost first."""
+    resolver, args = executor.resolver, original(command)
+    if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
+        return []
+    user = resolver.sender_of(command)
+    if user is None and command[0] == AS and command[1] != DEFAULT:  # The user was deleted.
+        return []
+    requests: list[Args] = []
+    for _ in range(DEPTH_MAX + 1):
+        if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
+            break
+        definition = resolver.definition(args)
+        if not definition.name or (user is not None and user.denial(definition, args) is not None):
+            break
+        if args[0].upper() == _NAME:
+            requests.append(args[:WRAPPER_ARGUMENTS])
+        args = args[WRAPPER_ARGUMENTS:]
+    return requests
+
+
+def _fail(executed: OnceReplies, requests: Sequence[Args], revision: int, error: ReplyError) -> Reply:
+    """Return the reply of nested requests whose command fails with `error`."""
+    if not requests:
+        return error
+    try:
+        return run_once(
+            executed, requests[0], revision, partial(_fail, executed, requests[1:], revision, error)
+        )
+    except ReplyError as refusal:
+        return refusal.caught()
+
+
+def _first_reply(executed: OnceReplies, client: bytes, sequence: int) -> Encoded:
+    stored = executed.reply(client, sequence)
+    if stored is None:
+        text = "this request was executed once, earlier. Its reply is not kept any more"
+        raise ReplyError("EXECUTED", text)
+    forms = _decode(stored)
+    return Encoded(forms[0], forms[-1])
+
+
+def _stored(reply: Reply) -> bytes | None:
+    """Return a reply as it is sent in RESP2 and RESP3, once if both are equal; None if it is too long."""
+    forms = [encode_short(reply, protocol, REPLY_BYTES_MAX) for protocol in (RESP2, RESP3)]
+    return None if None in forms else _encode(forms[: len(set(forms))])
