@@ -4,11 +4,14 @@ The simulator checks that all nodes have the same state after them. The commands
 their replies. `tests/support/elements.py` has commands whose replies are checked.
 
 Each line of `LINES` is a command. `{member}` stands for a random choice from `WORDS["member"]`, and
-`{member*20}` for twenty of them. To add a command, add a line.
+`{member*20}` for twenty of them. To add a command, add a line. It takes the place of a few commands of a run,
+and leaves all others as they are.
 """
 
 import random
+import zlib
 from collections.abc import Sequence
+from functools import cache
 from typing import Final
 
 from respraft.rdb.dump import seal
@@ -35,6 +38,10 @@ DECR {string}
 INCRBY {string} {number}
 DECRBY {string} {number}
 INCRBYFLOAT {string} 0.1
+INCREX {string} BYINT {number} PX {ms}
+MSETEX 2 {string} {text} {string} {number} PX {ms}
+DELEX {string} IFNE {text}
+DELIFEQ {string} {text}
 
 HSET {hash} {pair*15}
 HSET {hash} {pair}
@@ -142,6 +149,11 @@ XACK {stream} {group} {id*5}
 XCLAIM {stream} {group} {consumer} 0 {id*3}
 XAUTOCLAIM {stream} {group} {consumer} 0 0 COUNT 5
 XPENDING {stream} {group}
+XNACK {stream} {group} FAIL IDS 3 {id*3}
+XACKDEL {stream} {group} {references} IDS 3 {id*3}
+XDELEX {stream} {references} IDS 3 {id*3}
+XCFGSET {stream} IDMP-DURATION 1 IDMP-MAXSIZE 2
+XIDMPRECORD {stream} {consumer} {member} {first_id}
 
 DEL {any}
 UNLINK {any} {any}
@@ -163,6 +175,11 @@ SORT {list} STORE {list}
 SORT {set} ALPHA DESC LIMIT 0 10 STORE {list}
 RAFT.IF {string} 0 SET {string} {text}
 RAFT.ONCE {consumer} {index} APPEND {string} {text}
+RAFT.IMPORT BEGIN
+RAFT.IMPORT RENEW {import}
+RAFT.IMPORT RUN {import} SET {string} {text} PX {ms}
+RAFT.IMPORT RUN {import} PEXPIRE {any} {ms}
+RAFT.IMPORT END {import}
 CONFIG SET hash-max-listpack-entries {index}
 CONFIG SET stream-node-max-entries {index}
 PUBLISH channel {text}
@@ -195,6 +212,9 @@ WORDS: Final[dict[str, Sequence[str]]] = {
     "s_far": ["4102444800"],
     "ms_far": ["4102444800123"],
     "id": _numbered("5-%d", 30),
+    "first_id": _numbered("5-%d", 3),
+    "references": ["KEEPREF", "DELREF", "ACKED"],
+    "import": ["<import>"],
     "group": ["g1", "g1", "g1", "g2"],
     "consumer": ["c1", "c2"],
     "payload": ["<hash>", "<list>", "<sorted>"],
@@ -224,8 +244,47 @@ def _parts(line: str) -> list[Part]:
 
 COMMANDS: Final = [_parts(line) for line in LINES.split("\n") if line]
 
+BEGIN_IMPORT: Final = (b"RAFT.IMPORT", b"BEGIN")
 
-def draw_command(rng: random.Random, parts: Sequence[Part] | None = None) -> tuple[bytes, ...]:
+_SLOTS: Final = 1 << 13
+
+
+class Workload:
+    """Draws commands from a random stream of its own.
+
+    A line has a slot that follows from its text, and a draw tries random slots until one has a line. So the
+    other lines keep their draws when one is added.
+    """
+
+    def __init__(self, seed: str, lines: str = LINES) -> None:
+        self.import_id = 0
+        """What `{import}` stands for. The caller sets it to a reply to `BEGIN_IMPORT`."""
+        self._rng = random.Random(seed)
+        self._slots = _slots_of(lines)
+
+    def draw(self) -> tuple[bytes, ...]:
+        """Return the next command."""
+        rng = random.Random(self._rng.getrandbits(64))
+        while (slot := rng.randrange(_SLOTS)) not in self._slots:
+            pass
+        return draw_command(rng, self._slots[slot], self.import_id)
+
+
+@cache
+def _slots_of(lines: str) -> dict[int, list[Part]]:
+    slots: dict[int, list[Part]] = {}
+    for line in filter(None, lines.split("\n")):
+        slot = zlib.crc32(line.encode()) % _SLOTS
+        while slot in slots:
+            slot = (slot + 1) % _SLOTS
+        slots[slot] = _parts(line)
+    return slots
+
+
+def draw_command(
+    rng: random.Random, parts: Sequence[Part] | None = None, import_id: int = 0
+) -> tuple[bytes, ...]:
     """Return a random command, or a random one that consists of these parts."""
     parts = rng.choice(COMMANDS) if parts is None else parts
-    return tuple(word for choices, count in parts for _ in range(count) for word in rng.choice(choices))
+    words = [word for choices, count in parts for _ in range(count) for word in rng.choice(choices)]
+    return tuple(b"%d" % import_id if word == b"<import>" else word for word in words)

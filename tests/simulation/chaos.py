@@ -1,5 +1,6 @@
 """Random faults. Each one ends after a while."""
 
+import random
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -67,6 +68,9 @@ class Chaos:
         self._nodes = nodes
         self._network = network
         self._over = False
+        self._rng = world.rng  # Of the last fault.
+        self.struck: list[tuple[int, str]] = []
+        """Time and name of each fault."""
 
     def start(self) -> None:
         """Start to cause faults."""
@@ -91,7 +95,7 @@ class Chaos:
             (faults.changes, self._operator.change),
         ):
             if rate:
-                self._again(rate, fault)
+                self._again(rate, fault, self._stream_of(fault))
 
     def stop(self) -> None:
         """End all faults."""
@@ -104,7 +108,7 @@ class Chaos:
 
     def died(self, node: SimulatedNode) -> None:
         """Start the node again after a random time."""
-        down_us = self._world.rng.randint(1, self._world.faults.down_ms * 1000)
+        down_us = self._rng.randint(1, self._world.faults.down_ms * 1000)
         self._world.schedule.after(down_us, lambda: self.boot(node))
 
     def boot(self, node: SimulatedNode) -> None:
@@ -114,13 +118,25 @@ class Chaos:
         if not node.up and not node.gone and not node.boot():
             self.died(node)
 
-    def _again(self, rate: float, fault: Callable[[], None]) -> None:
+    def _stream_of(self, fault: Callable[[], None]) -> random.Random:
+        """Return the random numbers for the times of a fault.
+
+        They must not depend on the lines of `all_types.py`. Runs without these commands use the world's
+        stream, with which the seeds that have found bugs were recorded.
+        """
+        world = self._world
+        return random.Random(f"{fault.__name__} {world.seed}") if world.faults.all_types else world.rng
+
+    def _again(self, rate: float, fault: Callable[[], None], times: random.Random) -> None:
         def strike() -> None:
             if not self._over:
+                self.struck.append((self._world.schedule.now_us, fault.__name__))
+                if times is not self._world.rng:
+                    self._rng = random.Random(times.getrandbits(64))
                 fault()
-                self._again(rate, fault)
+                self._again(rate, fault, times)
 
-        self._world.schedule.after(self._world.rng.expovariate(rate) * SECOND_US, strike)
+        self._world.schedule.after(times.expovariate(rate) * SECOND_US, strike)
 
     def _live(self) -> list[SimulatedNode]:
         return [node for node in self._nodes.values() if node.up]
@@ -128,17 +144,17 @@ class Chaos:
     def _victim(self, nodes: list[SimulatedNode]) -> SimulatedNode:
         """Choose a node. Leaders are chosen more often, because their faults cause more trouble."""
         leaders = [node for node in nodes if node.core.role is Role.LEADER]
-        if leaders and self._world.rng.random() < self._world.faults.leaders_share:
-            return self._world.rng.choice(leaders)
-        return self._world.rng.choice(nodes)
+        if leaders and self._rng.random() < self._world.faults.leaders_share:
+            return self._rng.choice(leaders)
+        return self._rng.choice(nodes)
 
     def _lasts(self, end: Callable[[], None]) -> None:
-        self._world.schedule.after(self._world.rng.randint(1000, LASTS_US), end)
+        self._world.schedule.after(self._rng.randint(1000, LASTS_US), end)
 
     # -- Faults --------------------------------------------------------------------------------------
 
     def _cut(self) -> None:
-        rng, links = self._world.rng, list(self._network.links.values())
+        rng, links = self._rng, list(self._network.links.values())
         if not links:
             return
         if rng.random() < 0.5 or not (live := self._live()):
@@ -149,7 +165,7 @@ class Chaos:
 
     def _slow(self) -> None:
         """Delay the messages that a node sends, receives, or both."""
-        rng = self._world.rng
+        rng = self._rng
         if not (live := self._live()):
             return
         victim, ends = self._victim(live).id, rng.choice(("from", "to", "from and to"))
@@ -170,7 +186,7 @@ class Chaos:
         self._lasts(heal)
 
     def _partition(self) -> None:
-        rng = self._world.rng
+        rng = self._rng
         size = rng.randint(1, max(1, len(self._nodes) - 1))
         side = set(rng.sample(sorted(self._nodes), size))
         if rng.random() < 0.5 and (live := self._live()):
@@ -194,18 +210,18 @@ class Chaos:
 
     def _reset(self) -> None:
         if self._network.links:
-            self._network.end(self._world.rng.choice(list(self._network.links.values())))
+            self._network.end(self._rng.choice(list(self._network.links.values())))
 
     def _fence(self) -> None:
         if live := self._live():
             victim = self._victim(live).id
-            other = self._world.rng.choice([NOBODY, *sorted(self._nodes)])
+            other = self._rng.choice([NOBODY, *sorted(self._nodes)])
             self._world.say(f"fence: n{victim} from {f'n{other}' if other else 'all'}")
             self._network.fence(victim, other)
             self._lasts(lambda: self._network.unfence(victim, other))
 
     def _crash(self) -> None:
-        rng = self._world.rng
+        rng = self._rng
         killed = rng.random() < self._world.faults.kills
         everybody = rng.random() < 0.1
         for node in self._live():
@@ -219,7 +235,7 @@ class Chaos:
 
         One follower is not restarted. A fence makes it believe that the leader is gone.
         """
-        rng = self._world.rng
+        rng = self._rng
         leaders = [node for node in self._live() if node.core.role is Role.LEADER]
         others = [node for node in self._nodes.values() if node not in leaders and not node.gone]
         if not leaders or len(others) < 2:
@@ -257,7 +273,7 @@ class Chaos:
 
     def _stall(self) -> None:
         """Let the disks of a node hang or become slow, or those of all nodes."""
-        rng, live = self._world.rng, self._live()
+        rng, live = self._rng, self._live()
         if not live:
             return
         parts, is_slow = rng.choice(PARTS), rng.random() < 0.3
@@ -278,7 +294,7 @@ class Chaos:
         if self._world.configuration is None:
             nodes = self._live()
         if nodes and not self.wiped:
-            node = self._world.rng.choice(nodes)
+            node = self._rng.choice(nodes)
             self.wiped = node.id
             node.die("with its disk")
             node.wipe()
@@ -319,7 +335,7 @@ class Chaos:
         """Delete the disk of a node that has died, and let its host rejoin after a random time."""
         node.gone = True
         node.wipe()
-        down_us = self._world.rng.randint(1, self._world.faults.down_ms * 1000)
+        down_us = self._rng.randint(1, self._world.faults.down_ms * 1000)
         self._world.schedule.after(down_us, lambda: self._operator.rejoin(node))
 
     def _dispensable(self) -> list[SimulatedNode]:
@@ -335,26 +351,26 @@ class Chaos:
         return everybody if configuration.settled and len(voters) >= 3 else []
 
     def _jump(self) -> None:
-        if self._world.rng.random() < 0.3:
-            by_ms = self._world.rng.choice((-3_600_000, -2000, 2000, 3_600_000))
+        if self._rng.random() < 0.3:
+            by_ms = self._rng.choice((-3_600_000, -2000, 2000, 3_600_000))
             for each in self._nodes.values():
                 each.clock.wall_offset_ms += by_ms
             self._world.say(f"all wall clocks are set by {by_ms} ms")
             return
-        node = self._world.rng.choice(list(self._nodes.values()))
+        node = self._rng.choice(list(self._nodes.values()))
         most_ms = max(100, self._world.faults.wall_spread_ms)
-        node.clock.wall_offset_ms += self._world.rng.randint(-most_ms, most_ms)
+        node.clock.wall_offset_ms += self._rng.randint(-most_ms, most_ms)
         self._world.say(f"n{node.id} has its wall clock set, now {node.clock.wall_offset_ms} ms off")
 
     def _flush(self) -> None:
         if live := [node for node in self._live() if not node.paused]:
-            node = self._world.rng.choice(live)
+            node = self._rng.choice(live)
             node.give(node.want_flush)
 
     def depose_leader(self) -> None:
         """Let a leader transfer leadership, die, or lose its network."""
         if leaders := [node for node in self._live() if node.core.role is Role.LEADER]:
-            leader, way = self._world.rng.choice(leaders), self._world.rng.randrange(3)
+            leader, way = self._rng.choice(leaders), self._rng.randrange(3)
             if way == 0:
                 self._operator.hand_over(leader, NOBODY)
             elif way == 1:
@@ -369,7 +385,7 @@ class Chaos:
         if node not in followers:
             node.give(node.want_flush)
         if followers and len(self._nodes) >= 3:
-            self._give_up_state(node if node in followers else self._world.rng.choice(followers))
+            self._give_up_state(node if node in followers else self._rng.choice(followers))
 
     def _give_up_state(self, victim: SimulatedNode | None = None) -> None:
         """Let a node believe that its state is wrong. The leader sends it another one."""

@@ -25,7 +25,7 @@ from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types, churn, queues, workers
 from tests.simulation.linearizability import Operation
-from tests.simulation.machine import DROPPED, as_sent
+from tests.simulation.machine import DROPPED, as_sent, is_dropped
 from tests.simulation.node import SimulatedNode, World
 from tests.support.accounts import Accounts, Customer
 from tests.support.accounts import Operation as AccountOperation
@@ -97,6 +97,7 @@ class Group:
         self.stale = False  # It only reads, and an older state is sufficient.
         self.earlier: Sequence[Any] = ()  # Replies to its first commands, if the others were submitted again.
         self.reply_lost = False  # The client was told that the only write was executed.
+        self.submitted: CommandGroup | None = None
         self.unexecuted: Sequence[int] = ()  # The places of the commands that are known not to have run.
         self.on_accounts = on_accounts
         self.operations: list[Operation] = []
@@ -147,6 +148,7 @@ class History(Protocol):
 
     elements: Elements
     accounts: Accounts
+    workload: all_types.Workload
     jobs: Iterator[int]
     """Numbers for the jobs in queues."""
 
@@ -177,7 +179,7 @@ class Client:
         self._home = min(nodes) if self._rng.random() < world.faults.crowd else 0
         self._node_id = self._choose()
         self._reads_only = self._rng.random() < world.faults.readers
-        self._customer = Customer(history.accounts, b"client-%d" % number, self._rng)
+        self._customer = Customer(history.accounts, b"client-%d" % number, self._rng, once_in_multi=True)
         self._values = 0
         self._was_costly = False
         self._stopped = False
@@ -210,6 +212,7 @@ class Client:
 
     def answered(self, group: Group, answer: Answer) -> None:
         """The present group is answered."""
+        answer.check(len(group.commands) - len(group.earlier))
         if group.outcome is not Outcome.WAITING:
             return  # The client has closed the connection.
         if group.earlier:
@@ -219,8 +222,9 @@ class Client:
             group.earlier, node = answer.replies, self._nodes[group.node_id]
             self._world.schedule.after(0, lambda: node.give(lambda: self._submit(node, group)))
             return
-        assert answer.count == len(group.operations), "the answer must have one result per command"
-        group.unexecuted = [place for place, reply in enumerate(answer.replies) if reply is DROPPED]
+        group.unexecuted = [place for place, reply in enumerate(answer.replies) if is_dropped(reply)]
+        if group.unexecuted and group.on_accounts:
+            self._dropped(group.on_accounts[0], answer.replies[0], self._nodes[group.node_id])
         if answer.refusal in NOT_EXECUTED:
             group.unexecuted += range(len(answer.replies), answer.count)
         if len(group.unexecuted) == answer.count:
@@ -233,7 +237,6 @@ class Client:
         if answer.refusal is not None:
             self._refused(group, answer.refusal)
             return
-        assert len(answer.replies) == answer.count, "one reply per command"
         for operation, reply in zip(group.operations, answer.replies, strict=True):
             may_fail = group.database in (
                 *all_types.DATABASES,
@@ -244,7 +247,15 @@ class Client:
             assert may_fail or not isinstance(reply, ReplyError), f"{operation.command!r} got {reply}"
             operation.returned = self.history.stamp()
             operation.reply = as_sent(reply)
+        for command, reply in zip(group.commands, answer.replies, strict=True):
+            if command == all_types.BEGIN_IMPORT and isinstance(reply, int):
+                self.history.workload.import_id = reply
         self._end(group, Outcome.ANSWERED)
+
+    def _dropped(self, operation: AccountOperation, reply: Any, node: SimulatedNode) -> None:
+        """Follow docs/retries.md: the error of RAFT.ONCE is final, but that of an EXEC around it is not."""
+        if node.replica.compat.records_dropped_once and not (operation.atomic and reply is DROPPED):
+            self._customer.failed(operation)
 
     def node_died(self, node_id: NodeId) -> None:
         """A node has died, and its connections with it."""
@@ -263,9 +274,8 @@ class Client:
             else:
                 reads.append((len(writes), list(command)))
         size = sum(len(word) for command in group.commands for word in command)
-        refusal = node.room.submit(
-            CommandGroup(group, group.database, writes, reads, size, stale=group.stale)
-        )
+        group.submitted = CommandGroup(group, group.database, writes, reads, size, stale=group.stale)
+        refusal = node.room.submit(group.submitted)
         if refusal is not None:
             self.answered(group, Answer(group, len(writes) + len(reads), (), refusal))
 
@@ -341,7 +351,7 @@ class Client:
         rng = self._rng
         if rng.random() < 0.15:
             return self.ask(node, ELEMENTS_DATABASE, [self.history.elements.draw(rng) for _ in range(count)])
-        commands = [all_types.draw_command(rng) for _ in range(count)]
+        commands = [self.history.workload.draw() for _ in range(count)]
         return self.ask(node, rng.choice(all_types.DATABASES), commands)
 
     def _hang_up(self, group: Group) -> None:

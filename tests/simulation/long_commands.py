@@ -40,6 +40,9 @@ class Step(Enum):
 
 FAULTS: Final = ("crash", "new leader", "snapshot", "kill")
 
+OVERTAKEN: Final = 0.3
+"""See `LongCommands.continues`."""
+
 
 class LongCommands:
     """The part of a run that concerns long commands."""
@@ -94,6 +97,11 @@ class LongCommands:
         if self.strikes and self._rng.random() < faults.long_faults:
             delay_us = self._rng.choice((0, 1, 4)) * faults.delay_us * self._rng.random()
             self._world.schedule.after(delay_us, partial(self._strike, node, step, self._rng.choice(FAULTS)))
+
+    def continues(self, node: "SimulatedNode") -> None:
+        """A node sends the reads behind a long write to the leader. A snapshot may overtake them."""
+        if self.strikes and self._world.faults.long_faults and self._rng.random() < OVERTAKEN:
+            self._world.schedule.after(0, lambda: node.up and self._world.chaos.replace_state(node))
 
     def _strike(self, node: "SimulatedNode", step: Step, fault: str) -> None:
         if not self.strikes or not node.up:

@@ -3,10 +3,12 @@
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 import hiredis
 
 from respraft.compat import at_level
+from respraft.engine import state_machine
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.raft.message import Index
@@ -21,7 +23,7 @@ from respraft.replica.state_machine import (
     Verdict,
 )
 from respraft.resp.errors import ReplyError
-from respraft.resp.replies import RESP2, RESP3, Reply, encode
+from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode
 from respraft.storage.state_interface import StateStore
 
 INTERNAL_ERROR: Final = b"internal error"
@@ -49,7 +51,7 @@ class WatchedMachine(KeyspaceMachine):
     watch_entry: Callable[[Index, int, Batch | None], None] = staticmethod(lambda *_: None)
     """Gets index, log time and writes of each applied entry."""
     watch_long: Callable[[LongWrite, Verdict], bytes]
-    """Gets each long entry before it is applied. Returns the right reply to a write that is kept."""
+    """Gets each long entry before it is applied. Returns the right reply to it."""
     watch_too_long: Callable[[], None] = staticmethod(lambda: None)
     cut: Callable[[Index, int], int | None] = staticmethod(lambda *_: None)
     """Takes index and number of writes. Returns the position of a write that counts as too long."""
@@ -118,9 +120,15 @@ class WatchedMachine(KeyspaceMachine):
         return _WatchedRun(self, write, super().begin_long(write))
 
     def drop_long(self, write: LongWrite, verdict: Verdict) -> Reply:
-        self.watch_long(write, verdict)
-        assert isinstance(super().drop_long(write, verdict), ReplyError)
-        return DROPPED
+        right = self.watch_long(write, verdict)
+        reply = self.drop_alone(write, verdict)
+        assert encoded([reply]) == [right], f"the dropped {write.command} gets {reply}, not {right!r}"
+        return reply
+
+    def drop_alone(self, write: LongWrite, verdict: Verdict) -> Reply:
+        """Drop a long write for the reference."""
+        with patch.object(state_machine, "error_of", lambda *_: DROPPED):
+            return super().drop_long(write, verdict)
 
     def run_alone(self, write: LongWrite) -> tuple[Reply, list[Any]]:
         """Execute a long write for the reference: without a worker, if it is within the limits."""
@@ -186,6 +194,13 @@ class _WatchedRun:
         [own] = encoded([kept.reply])
         assert own == right, f"the worker replies {own!r:.300} to {self._write.command}, not {right!r:.300}"
         return kept
+
+
+def is_dropped(reply: Any) -> bool:
+    """Tell whether a reply is `DROPPED`, perhaps as RAFT.ONCE has stored it, alone or in a transaction."""
+    if isinstance(reply, list) and len(reply) == 1:
+        [reply] = reply
+    return reply is DROPPED or (isinstance(reply, Encoded) and reply.resp2 == encode(DROPPED, RESP2))
 
 
 def _ends_too_long(outcomes: Sequence[Any]) -> bool:

@@ -5,13 +5,20 @@ from dataclasses import replace
 from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
+from respraft.engine import state_machine
+from respraft.engine.definition import Args
+from respraft.engine.executor import Executor
 from respraft.raft.message import Entry, Index
+from respraft.replica import reads
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.applier import META_SESSIONS, Applier
 from respraft.replica.batch import Batch
+from respraft.replica.command_group import CommandGroup
 from respraft.replica.gate import Gate
 from respraft.replica.proposer import Proposer
 from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
 from tests.simulation.mutations import Mutation, Replacement
 
 LONG: Final = {
@@ -90,6 +97,31 @@ def _a_lost_reply_means_executed() -> Sequence[Replacement]:
     return [(Batch, "lose_replies", lambda self, **_: original(self, has_begun=True))]
 
 
+def _reads_forget_earlier_replies() -> Sequence[Replacement]:
+    def answer_of(group: CommandGroup, replies: Sequence[Reply]) -> Answer:
+        group.replies = ()
+        return original(group, replies)
+
+    original = reads.answer_of
+    return [(reads, "answer_of", answer_of)]
+
+
+def _dropped_requests_are_not_recorded() -> Sequence[Replacement]:
+    return [(state_machine, "record_dropped", lambda _executor, _index, _command, error: error)]
+
+
+def _dropped_copies_ignore_the_stored_reply() -> Sequence[Replacement]:
+    def record_dropped(executor: Executor, index: int, command: Args, error: ReplyError) -> Reply:
+        original(executor, index, command, error)
+        return error
+
+    original = state_machine.record_dropped
+    return [(state_machine, "record_dropped", record_dropped)]
+
+
+_REPEATED: Final = {**LONG, "accounts": 0.9, "impatient": 0.5, "worker_failures": 0.4}
+"""Requests with RAFT.ONCE have several copies, and many of them are dropped."""
+
 LONG_MUTATIONS: Final = (
     Mutation(
         "a leader applies a verdict that is not committed", 20, _no_wait_for_the_verdict, LONG, shows="not as"
@@ -131,5 +163,26 @@ LONG_MUTATIONS: Final = (
         {**LONG, "clients": 2, "group_max": 1, "long_faults": 0.3},
         first=19,
         shows="was confirmed, but not applied",
+    ),
+    Mutation(
+        "the reads behind a long write lose its reply in a snapshot",
+        20,
+        _reads_forget_earlier_replies,
+        LONG,
+        shows="a group of",
+    ),
+    Mutation(
+        "a dropped RAFT.ONCE is not recorded",
+        20,
+        _dropped_requests_are_not_recorded,
+        _REPEATED,
+        shows="GAP|told otherwise",
+    ),
+    Mutation(
+        "a dropped copy of an executed RAFT.ONCE says that nothing was changed",
+        100,
+        _dropped_copies_ignore_the_stored_reply,
+        _REPEATED,
+        shows="told otherwise",
     ),
 )

@@ -128,7 +128,7 @@ class World(Protocol):
         """A node's state machine has applied an entry."""
 
     def applied_long(self, node: "SimulatedNode", write: LongWrite, verdict: Verdict) -> bytes:
-        """A node is about to apply a long entry. Return the right reply to a write that is kept."""
+        """A node is about to apply a long entry. Return the right reply to it."""
 
     def gave_up_state(self, node: "SimulatedNode") -> None:
         """A node waits for another node's state from now on."""

@@ -60,6 +60,7 @@ class Reference:
         self._machine.want_effects(EVERY_EFFECT | PENDING_CHANGED)
         self._machine.cut = cut
         self._entries = [_Entry(None, [], {}, [], [])]
+        self._long_replies: dict[Index, bytes] = {}
         self._batch: Batch | None = None
         self._machine.watch_entry = lambda _index, _time_ms, batch: setattr(self, "_batch", batch)
 
@@ -86,22 +87,24 @@ class Reference:
             what = f"work and bytes left after {[command[0] for command in batch.commands]}"
             assert batch.charges == known.charges, _differs(node, what, index, batch.charges, known.charges)
 
-    def applied_long(self, write: LongWrite, verdict: Verdict) -> Batch:
-        """A node applies a long entry. Return its write, which has no reply if it is dropped."""
+    def applied_long(self, write: LongWrite, verdict: Verdict) -> tuple[Batch, bytes]:
+        """A node applies a long entry. Return its write, without a reply if it is dropped, and the reply."""
         if write.index > self.index:
             assert write.index == self.index + 1, f"no node has applied the entry before {write.index}"
-            values, effects = [], []
+            self._switch.enter(sizes.USUAL)
             if verdict is Verdict.KEEP:
-                self._switch.enter(sizes.USUAL)
                 reply, effects = self._machine.run_alone(write)
-                self._machine.flush()
-                self._switch.leave()
-                values = [reply]
+            else:
+                reply, effects = self._machine.drop_alone(write, verdict), list(self._machine.commit({}))
+            self._machine.flush()
+            self._switch.leave()
+            [self._long_replies[write.index]] = encoded([reply])
+            values = [reply] if verdict is Verdict.KEEP else []
             batch = Batch([write.command], [write.database], encoded(values), values, (0, 0))
             self._entries.append(_Entry(batch, effects, self._store.rows().copy(), [], []))
         batch = self._entries[write.index].batch
         assert batch is not None, f"entry {write.index}: only some nodes run its command"
-        return batch
+        return batch, self._long_replies[write.index]
 
     def reported(self, node: SimulatedNode, indexes: range, effects: Sequence[KeyEffect]) -> None:
         """A node has applied these entries. It must report the effects that it wants, in the log's order."""

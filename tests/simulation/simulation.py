@@ -49,11 +49,12 @@ from respraft.raft.message import (
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
 from respraft.replica.answer import Answer
 from respraft.replica.health import RECOVERY_MS
+from respraft.replica.message import ForwardRequest
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
 from respraft.server.clients.blocking import CHECK_S, Request
 from respraft.storage import state_batches
-from tests.simulation import checkers, churn, faults, queues, sizes, stalls
+from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls
 from tests.simulation.chaos import Chaos, calm
 from tests.simulation.client import (
     ACCOUNTS_DATABASE,
@@ -203,6 +204,7 @@ class Simulation:
         self.liveness = checkers.Liveness()
         self.elements = Elements()
         self.accounts = Accounts()
+        self.workload = all_types.Workload(f"workload {seed}")
         self.queues = queues.Queues()
         self.jobs = count()
 
@@ -488,7 +490,15 @@ class Simulation:
             self.promises_kept.sent(disk, message)
             if isinstance(message, VoteRequest):
                 self.log_time.asked(message.term, self.schedule.now_us)
+        if isinstance(message, ForwardRequest) and self._has_replies(node):
+            self.long_commands.continues(node)
         self.network.send(node, to, message)
+
+    def _has_replies(self, node: SimulatedNode) -> bool:
+        """Tell whether a client waits for the last reads of a group whose writes have run on this node."""
+        groups = [client.group for client in self.clients if client.group is not None]
+        submitted = [group.submitted for group in groups if group.node_id == node.id]
+        return any(each is not None and each.replies and not each.writes for each in submitted)
 
     def reach(self, node: SimulatedNode, to: NodeId) -> SimulatedNode | None:
         """Return the peer if `node` can connect to it now."""
@@ -633,14 +643,14 @@ class Simulation:
             self._executed(index, batch)
 
     def applied_long(self, node: SimulatedNode, write: LongWrite, verdict: Verdict) -> bytes:
-        """A node is about to apply a long entry. Return the right reply to a write that is kept."""
+        """A node is about to apply a long entry. Return the right reply to it."""
         node.say(f"applies the long entry {write.index}: {verdict.name}")
         self.long_commands.applies(node, write.index, verdict)
         is_new = write.index > self.reference.index
-        batch = self.reference.applied_long(write, verdict)
+        batch, reply = self.reference.applied_long(write, verdict)
         if is_new:
             self._executed(write.index, batch)
-        return b"".join(batch.replies)
+        return reply
 
     def _executed(self, index: Index, batch: Batch | None) -> None:
         """The first node has applied an entry."""

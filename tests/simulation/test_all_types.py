@@ -1,30 +1,32 @@
 """The simulator runs each command that writes."""
 
 import random
+from functools import partial
 from typing import Final
 
+import pytest
+
 from respraft.commands.registry import KEYSPACE
+from respraft.compat import FEATURE_LEVEL
 from respraft.engine.definition import INTERNAL, Kind
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types
-from tests.unit.commands.keyspace import NOON_MS, Keyspace
+from tests.simulation.simulation import Simulation
+from tests.unit.commands.keyspace import Keyspace
 
 _SCRIPTS: Final = "tests/support/accounts.py has the scripts of the simulator."
 _FUNCTIONS: Final = "tests/unit/lua/test_histories.py compares nodes that have run functions."
-_SEEDS: Final = "A new line moves the seeds of the mutations."
 LEFT_OUT: Final = {
     "pfdebug": "Only tests use it.",
     "flushall": "It would delete the keys of the other databases, whose values the simulator knows.",
-    **dict.fromkeys(("delex", "delifeq", "increx", "msetex"), _SEEDS),
-    **dict.fromkeys(("xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"), _SEEDS),
-    **dict.fromkeys([f"raft.import|{name}" for name in ("begin", "renew", "run", "end")], _SEEDS),
     **dict.fromkeys(("eval", "evalsha", "script|load", "script|flush"), _SCRIPTS),
     **dict.fromkeys(
         ("fcall", "function|load", "function|delete", "function|flush", "function|restore"), _FUNCTIONS
     ),
 }
 LINES: Final = [line for line in all_types.LINES.split("\n") if line]
-ROUNDS: Final = 40
+ROUNDS: Final = 100
+NEW_LINE: Final = "STRLEN {string}\n"
 
 
 def test_each_command_that_writes_has_a_line() -> None:
@@ -42,14 +44,16 @@ def test_each_command_that_writes_has_a_line() -> None:
 
 
 def test_each_line_can_succeed() -> None:
-    machine, rng = Keyspace().machine, random.Random(0)
+    keyspace, rng, import_id = Keyspace(), random.Random(0), 0
+    keyspace.machine.use_level(FEATURE_LEVEL)
     failures: dict[str, object] = dict.fromkeys(LINES)
-    for index in range(1, ROUNDS + 1):
-        commands = [list(all_types.draw_command(rng, parts)) for parts in all_types.COMMANDS]
-        databases = [all_types.DATABASES[0]] * len(commands)
-        replies = machine.apply(index, NOON_MS + index, commands, databases, [])
-        machine.commit({})
-        for line, reply in zip(LINES, replies, strict=True):
+    for _ in range(ROUNDS):
+        for line, parts in zip(LINES, all_types.COMMANDS, strict=True):
+            command = all_types.draw_command(rng, parts, import_id)
+            keyspace.now_ms += 1
+            reply = keyspace.apply(list(command), all_types.DATABASES[0])
+            if command == all_types.BEGIN_IMPORT:
+                import_id = reply
             if not isinstance(reply, ReplyError):
                 failures.pop(line, None)
             elif line in failures:
@@ -57,3 +61,22 @@ def test_each_line_can_succeed() -> None:
         if not failures:
             return
     assert failures == {}
+
+
+def test_a_new_line_leaves_the_other_commands_as_they_are() -> None:
+    old, new = all_types.Workload("seed"), all_types.Workload("seed", all_types.LINES + NEW_LINE)
+    pairs = [(old.draw(), new.draw()) for _ in range(2000)]
+    assert {after[0] for before, after in pairs if before != after} == {b"STRLEN"}
+
+
+def test_a_new_line_does_not_move_the_faults_of_a_seed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def run() -> tuple[str, list[tuple[int, str]]]:
+        simulation = Simulation(1, ticks=200, overrides={"all_types": 0.9, "crashes": 2.0, "cuts": 2.0})
+        return simulation.run().trace_digest, simulation.chaos.struck
+
+    trace, faults = run()
+    monkeypatch.setattr(
+        all_types, "Workload", partial(all_types.Workload, lines=all_types.LINES + NEW_LINE * 50)
+    )
+    other_trace, other_faults = run()
+    assert trace != other_trace and faults == other_faults != []

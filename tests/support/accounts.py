@@ -149,8 +149,11 @@ class Operation:
 class Customer:
     """One client. It remembers what it has seen, and repeats each RAFT.ONCE until it has a reply."""
 
-    def __init__(self, accounts: "Accounts", name: bytes, rng: random.Random) -> None:
-        """No other client has this name."""
+    def __init__(
+        self, accounts: "Accounts", name: bytes, rng: random.Random, *, once_in_multi: bool = False
+    ) -> None:
+        """No other client has this name. `once_in_multi`: some requests with RAFT.ONCE are transactions."""
+        self._once_in_multi = once_in_multi
         self._accounts = accounts
         self._name = name
         self._rng = rng
@@ -199,12 +202,18 @@ class Customer:
         if operation is not self._once:
             operation.executed = False
 
+    def failed(self, operation: Operation) -> None:
+        """The operation has got a final error. If it is a request with RAFT.ONCE, no copy of it may run."""
+        if operation is self._once:
+            operation.executed, self._once = False, None
+
     def _draw_once(self, step: Step) -> Operation:
         """Return a request with RAFT.ONCE."""
         self._sequence += 1
         operation = self._change(step, accounts_max=1)
         [command] = operation.commands
         operation.commands = [(b"RAFT.ONCE", self._name, b"%d" % self._sequence, *command)]
+        operation.atomic = self._once_in_multi and operation.number % 3 == 0
         return operation
 
     def _draw_one(self, step: Step) -> Operation:
