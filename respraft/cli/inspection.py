@@ -94,6 +94,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _status(arguments: argparse.Namespace) -> int:
     from respraft.cli.connect import servers_of
     from respraft.cli.status import show, watch
+    from respraft.cli.survey import ServerStuck
     from respraft.net.client import ServerFailed, ServerRefused
 
     servers = servers_of(arguments)
@@ -105,7 +106,7 @@ def _status(arguments: argparse.Namespace) -> int:
         return 0
     try:
         return show(servers, as_json=arguments.json)
-    except ServerRefused:
+    except (ServerRefused, ServerStuck):
         raise
     except ServerFailed as error:
         raise ServerFailed(f"{error}. Name another node of the cluster") from error

@@ -24,7 +24,7 @@ from respraft import version
 from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
-from respraft.config import MIB, Config
+from respraft.config import MIB, Config, parse_address
 from respraft.config.memory import fitted, host_bytes, is_small, shortage
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.engine.command_stats import Meter
@@ -35,6 +35,7 @@ from respraft.lua.arithmetic import fingerprint
 from respraft.monitoring.collector import Collector
 from respraft.monitoring.http import HttpServer
 from respraft.monitoring.status_page import page_of
+from respraft.net.resolver import RESOLVER
 from respraft.node.fatal import on_loop_error, start_status, storage_advice
 from respraft.node.node import ConsensusNode
 from respraft.node.preflight import UNIX_SOCKET, not_usable
@@ -246,6 +247,8 @@ async def _start(
     server = Server(node, table=COMMANDS, keyspace=node.machine, stop=stop, events=events)
     page = page_of(server)
     undo.callback(server.abort)
+    with _naming("client.listen", config.client.listen):
+        client_hosts = await RESOLVER.resolve(parse_address(config.client.listen)[0])
     await _listen_for_clients(server)
     http = HttpServer(
         live=lambda: (True, "alive"),
@@ -283,8 +286,7 @@ async def _start(
     metrics.before_render.append(collector.update)
     node.watch = collector.collect
     record = undo.enter_context(supervision.shared(node.machine.activity, config.node.data_dir))
-    if config.node.watchdog_s:
-        undo.enter_context(supervision.watched(record, config.node.watchdog_s))
+    undo.enter_context(supervision.watched(record, config, client_hosts))
     node.start()
     found_if_new(node)
     if server.consistency_check is not None:

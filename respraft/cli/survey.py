@@ -3,13 +3,17 @@
 It asks one node for the list of members, and then each member at the address that it announces. Behind a
 tunnel, such an address may lead nowhere, or to a node of another cluster. That says nothing about the member.
 Then the report counts that the other nodes have of it (`monitoring/node_reports.py`).
+
+While a node does not answer, its watchdog is asked whether it is stuck (`watchdog/stall.py`).
 """
 
+import contextlib
+import threading
 import time
-from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -33,10 +37,14 @@ from respraft.server.stats.node_view import (
     REFUSING,
     SILENT,
     STOPPED,
+    STUCK,
     UP,
     LongCommand,
     NodeView,
 )
+from respraft.watchdog.stall import Stall, ask, place_of_file, places_of
+
+T = TypeVar("T")
 
 SILENCE_S: Final = 3.0
 """A node that needs longer for a reply is not reached."""
@@ -44,7 +52,18 @@ SILENCE_S: Final = 3.0
 POLL_S: Final = 0.2
 """Pause before the nodes are asked again for a newer report of a member that is not reached."""
 
+WATCHDOG_S: Final = 0.25
+"""How long the reply of a node is awaited before its watchdog is asked, and how long that of the watchdog."""
+
 _decode: Final = msgspec.json.Decoder(NodeView).decode
+
+
+class ServerStuck(ServerFailed):
+    """The watchdog of the node says that it is stuck."""
+
+    def __init__(self, text: str, stall: Stall) -> None:
+        super().__init__(text)
+        self.stall = stall
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,16 +85,14 @@ class _Miss:
     text: str
     state: str = ""
     """What that says about the member if the address is right. "": it is not right."""
+    stall: Stall | None = None
 
 
 def survey(server: Server) -> list[NodeView]:
     """Return all members. Raises ServerFailed if `server` does not answer."""
     begin_s = time.monotonic()
-    with Connection(server, silence_s=SILENCE_S) as connection:
-        rows = map(fields_of, connection.raft_status()["members"])
-        first = _ask_on(connection)
-    server = connection.server
-    members = [NodeView(row["id"], text_of(row["client"]), bool(row["voter"])) for row in rows]
+    members, first = _unless_stuck(server, _ask_first)
+    server = first.server
     if not members and first.own.link_failures:
         return [replace(first.own, address=server.address)]
     if not members:
@@ -92,7 +109,22 @@ def survey(server: Server) -> list[NodeView]:
 
 def survey_any(servers: Sequence[Server]) -> list[NodeView]:
     """Return all members, as the first server that answers knows them. Raises ServerFailed."""
-    return first_answer(servers, survey)
+    stalls: list[Stall] = []
+
+    def attempt(server: Server) -> list[NodeView]:
+        try:
+            return survey(server)
+        except ServerStuck as error:
+            stalls.append(error.stall)
+            raise
+
+    try:
+        return first_answer(servers, attempt)
+    except ServerFailed as error:
+        if not stalls:
+            raise
+        stall = max(stalls, key=lambda each: each.step.can_be_skipped)
+        raise ServerStuck(f"{error}. {stall.advice()}", stall) from error
 
 
 def at(server: Server, address: str) -> Server:
@@ -129,7 +161,8 @@ class _Survey:
     def awaits_reports(self, begin_s: float) -> bool:
         """Return whether a member is known only by a report from before `begin_s`. It may hang since then."""
         for member in self._members:
-            if member.id not in self._answers and (newest := self._newest_report(member.id)):
+            is_known = member.id in self._answers or self._stall(member.id) is not None
+            if not is_known and (newest := self._newest_report(member.id)):
                 made_s, report = newest
                 if report.state == CONNECTED or (report.answers and made_s < begin_s):
                     return True
@@ -173,11 +206,17 @@ class _Survey:
         ]
         return max(reports, key=lambda each: (_rank(each[1]), each[0]), default=None)
 
+    def _stall(self, node_id: int) -> Stall | None:
+        miss = self._misses.get(node_id)
+        return None if miss is None or self._tunnelled else miss.stall
+
     def _view(self, node_id: int) -> NodeView:
         miss = self._misses.get(node_id)
         if node_id in self._answers:
             return replace(self._answers[node_id].own, unreached=miss.text if miss else "")
         assert miss is not None
+        if stall := self._stall(node_id):
+            return NodeView(node_id, "", state=STUCK, stuck_in=stall)
         reporters = [answer.own for answer in self._answers.values()]
         if newest := self._newest_report(node_id):
             view = newest[1]
@@ -216,8 +255,9 @@ def _ask_at(server: Server, address: str) -> _Answer | _Miss:
 
 def _ask(server: Server) -> _Answer | _Miss:
     try:
-        with Connection(server, silence_s=SILENCE_S) as connection:
-            return _ask_on(connection)
+        return _unless_stuck(server, _ask_on)
+    except ServerStuck as error:
+        return _Miss(str(error), SILENT, error.stall)
     except ServerStopped as error:
         return _Miss(str(error), STOPPED)
     except WrongServer as error:
@@ -226,6 +266,33 @@ def _ask(server: Server) -> _Answer | _Miss:
         return _Miss(str(error), REFUSING)
     except ServerFailed as error:
         return _Miss(str(error), SILENT)
+
+
+def _unless_stuck(server: Server, talk: Callable[[Connection], T]) -> T:
+    """Return what `talk` does with a new connection. Raises ServerFailed, and ServerStuck without waiting."""
+    result: Future[T] = Future()
+
+    def run() -> None:
+        try:
+            with Connection(server, silence_s=SILENCE_S) as connection:
+                result.set_result(talk(connection))
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    while not wait([result], WATCHDOG_S).done:
+        with contextlib.suppress(OSError, UnicodeError):  # The connection reports a wrong address.
+            places = [place_of_file(server.path)] if server.path else places_of(server.host, server.port)
+            if stall := ask(places, WATCHDOG_S):
+                raise ServerStuck(f"the node at {server.address} is {stall}", stall)
+    return result.result()
+
+
+def _ask_first(connection: Connection) -> tuple[list[NodeView], _Answer]:
+    """Return the members that a node knows, and its answer."""
+    rows = map(fields_of, connection.raft_status()["members"])
+    members = [NodeView(row["id"], text_of(row["client"]), bool(row["voter"])) for row in rows]
+    return members, _ask_on(connection)
 
 
 def _ask_on(connection: Connection) -> _Answer:

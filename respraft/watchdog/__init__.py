@@ -1,1 +1,1 @@
-"""The watchdog, which ends a node that is stuck in one log entry, and the activity record that it reads."""
+"""The watchdog, which reports and ends a node that is stuck, and the activity record that it reads."""

@@ -66,6 +66,11 @@ def step_in(record: bytes) -> Step | None:
     return Step(number, entry, term, _text(command), _text(called), progress) if number else None
 
 
+def record_of(step: Step) -> bytes:
+    """Return the record that shows a step."""
+    return _RECORD.pack(*step[:3], step.progress, step.command.encode(), step.called.encode())
+
+
 def _text(name: bytes) -> str:
     return name.rstrip(b"\0").decode("ascii", "replace").replace("|", " ")
 

@@ -8,6 +8,9 @@ the disk or a processor, or is paused.
 The limit holds for each command. A step that goes from one command to the next is slow, and will end. To stop
 its node would make an outage out of a pause, so such a step gets `SLOW_STEP_FACTOR` times as long.
 
+Long before that, after `STALL_S` in one step, the watchdog logs the entry and the command, and names them to
+`respraft status` (`stall.py`). A wait for a processor counts for this, because the clients wait, too.
+
 To end the node, the watchdog logs the entry and the command, and sends `EXIT_SIGNAL`. The watchdog ends when
 its node does. Only `respraft server` has one, so it never ends a program that uses the library.
 """
@@ -17,16 +20,23 @@ import logging
 import os
 import select
 import signal
+import socket
 import sys
+import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from respraft.exit_codes import EXIT_STUCK
 from respraft.logs import log_to_stderr
 from respraft.watchdog.activity import Step, step_in
+from respraft.watchdog.stall import Place, Stall, answer, listen, place_of_file, places_of
 
 SAMPLE_S: Final = 0.25
 """How often the watchdog looks at its node."""
+
+STALL_S: Final = 2.0
+"""A step that lasts so long is reported, whether it makes progress or not."""
 
 SLOW_STEP_FACTOR: Final = 15
 """A step that makes progress may last this many times the limit."""
@@ -62,13 +72,17 @@ class Stopwatch:
         """Begin without a step."""
         self._last = Sample(None)
         self._command_s = self._step_s = 0.0
+        self.stalled_s = 0.0
+        """How long the step has lasted, without pauses and waits for the disk."""
 
     def add(self, sample: Sample) -> float:
         """Take the sample that follows the last one after `SAMPLE_S`. Return the seconds so far."""
         last, self._last = self._last, sample
         if sample.step is None or last.step is None or sample.step.number != last.step.number:
-            self._command_s = self._step_s = 0.0
+            self._command_s = self._step_s = self.stalled_s = 0.0
             return 0.0
+        if sample.state == _RUNNING or not sample.held:
+            self.stalled_s += SAMPLE_S
         if sample.state == last.state == _SLEEPING and not sample.held:
             passed_s = SAMPLE_S  # Not the real time, which also passes while the whole host is paused.
         else:
@@ -94,13 +108,48 @@ def sample_of(pid: int, record: Path) -> Sample:
     return Sample(step, loop[0], processor_s, any(fields[0] in _HELD for fields in threads.values()))
 
 
-def watch(pid: int, record: Path, limit_s: float) -> None:
-    """Watch a node until it ends. The node holds the other end of standard input."""
-    stopwatch = Stopwatch()
-    while not select.select([sys.stdin], [], [], SAMPLE_S)[0]:
+class Reporter:
+    """Tells the log and `respraft status` about a stall while it lasts."""
+
+    def __init__(self, places: Sequence[Place]) -> None:
+        """Listen at `places` during a stall."""
+        self._places = places
+        self._stall: Stall | None = None
+        self._sockets: list[socket.socket] = []
+
+    def note(self, stall: Stall | None) -> None:
+        """Take the stall that the last sample shows, if any."""
+        before, self._stall = self._stall, stall
+        if stall is not None and before is None:
+            self._sockets = listen(self._places)
+            _log.warning("this node is %s. %s", stall, stall.advice())
+        elif stall is None and before is not None:
+            while self._sockets:
+                self._sockets.pop().close()
+            _log.info("this node continues. It was %s", before)
+
+    def wait(self) -> bool:
+        """Answer requests until the next sample is due. Return False if standard input has ended."""
+        end_s = time.monotonic() + SAMPLE_S
+        while (left_s := end_s - time.monotonic()) > 0:
+            ready = select.select([sys.stdin.fileno(), *self._sockets], [], [], left_s)[0]
+            for each in ready:
+                if not isinstance(each, socket.socket):
+                    return False
+                assert self._stall is not None, "sockets are open only during a stall"
+                answer(each, self._stall)
+        return True
+
+
+def watch(pid: int, record: Path, limit_s: int, places: Sequence[Place]) -> None:
+    """Watch a node until it ends. The node holds the other end of standard input. A limit of 0 is none."""
+    stopwatch, reporter = Stopwatch(), Reporter(places)
+    while reporter.wait():
         sample = sample_of(pid, record)
-        if stopwatch.add(sample) >= limit_s and sample.step is not None:
-            _end(pid, sample.step, limit_s)
+        step, stuck_s, stalled_s = sample.step, stopwatch.add(sample), stopwatch.stalled_s
+        reporter.note(Stall(step, int(stalled_s), limit_s) if step and stalled_s >= STALL_S else None)
+        if step is not None and 0 < limit_s <= stuck_s:
+            _end(pid, step, limit_s)
             return
 
 
@@ -115,12 +164,20 @@ def _end(pid: int, step: Step, limit_s: float) -> None:
 
 
 def main() -> None:
-    """Run the watchdog of the parent process. The arguments are the record's file, and the limit."""
+    """Run the watchdog of the parent process.
+
+    The arguments are the record's file and the limit, and where clients connect: the Unix socket or "", the
+    port, and its numeric addresses.
+    """
+    record, limit_s, path, port, *hosts = sys.argv[1:]
     for number in (signal.SIGINT, signal.SIGTERM):  # A node can get stuck while it stops, too.
         signal.signal(number, signal.SIG_IGN)
     log_to_stderr()
+    places = [place for host in hosts for place in places_of(host, int(port))]
+    with contextlib.suppress(OSError):  # There is no Unix socket.
+        places.append(place_of_file(path))
     with contextlib.suppress(ProcessLookupError, FileNotFoundError):
-        watch(os.getppid(), Path(sys.argv[1]), float(sys.argv[2]))
+        watch(os.getppid(), Path(record), int(limit_s), places)
 
 
 if __name__ == "__main__":

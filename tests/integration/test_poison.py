@@ -1,14 +1,17 @@
 """A command that hangs or crashes every node ends in a clear log line, and `respraft skip` gets past it."""
 
+import json
 import os
 import re
+import socket
 import subprocess
 import sys
 
 import pytest
 import redis
 
-from respraft.exit_codes import EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
+from respraft.exit_codes import EXIT_FAILED, EXIT_INTERNAL_ERROR, EXIT_STUCK, EXIT_WRONG
+from respraft.net.client import packed
 from tests.integration.cluster import REPOSITORY
 from tests.integration.eventually import eventually
 from tests.support.processes import children_of, has_ended
@@ -47,7 +50,11 @@ def start(make_cluster, tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(DEFECTS)
     path = [str(tmp_path), *filter(None, [os.environ.get("PYTHONPATH")]), str(REPOSITORY)]
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join(path))
-    return lambda nodes: make_cluster(nodes=nodes, settings={"node": {"watchdog_s": 2}}).start()
+
+    def start(nodes, watchdog_s=2, **settings):
+        return make_cluster(nodes=nodes, settings={"node": {"watchdog_s": watchdog_s}, **settings}).start()
+
+    return start
 
 
 def skip(cluster, node_id, *arguments, typed=""):
@@ -116,6 +123,47 @@ def test_a_hang_on_all_nodes_is_named_and_can_be_skipped(start, through):
             assert client.lrange("jobs", 0, -1) == [b"a", b"b"]
             assert client.incr("counter") == count
         assert "differs" not in cluster.log_text(node_id)
+
+
+def status(*arguments):
+    command = [sys.executable, "-m", "respraft", "status", *map(str, arguments)]
+    return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True)
+
+
+def get_stuck(cluster, node_id, *command):
+    """Send a command, and return the line in which the node's log names it."""
+    with socket.create_connection(("127.0.0.1", cluster.nodes[node_id].client_port)) as connection:
+        connection.sendall(packed(command))
+        return eventually(lambda: re.search(r"WARNING .* is stuck .*", cluster.log_text(node_id)))[0]
+
+
+@pytest.mark.quick
+def test_log_and_status_name_the_entry_in_which_the_only_node_holds_the_gil(start, tmp_path_factory):
+    path = tmp_path_factory.mktemp("unix") / "s"
+    cluster = start(1, watchdog_s=0, client={"unixsocket": str(path)})
+    line = get_stuck(cluster, 1, "APPEND", "deadlock", "secret")
+    place = re.search(r"log entry \d+ of term \d+, in the command APPEND", line)[0]
+    for address in (["-p", cluster.nodes[1].client_port], ["-s", path]):
+        done = status(*address)
+        said = " ".join(done.stderr.split())
+        assert (done.returncode, place in said, advised(said)) == (EXIT_FAILED, True, advised(line))
+        assert "secret" not in said + line
+    cluster.kill(1)
+
+
+def test_status_names_the_read_in_which_another_member_is_stuck(start):
+    cluster = start(3, watchdog_s=300)
+    leader = cluster.leader()
+    stuck = cluster.others(leader)[0]
+    get_stuck(cluster, stuck, "STRLEN", "spin")
+    addresses = [f"127.0.0.1:{cluster.nodes[each].client_port}" for each in (stuck, leader)]
+    document = json.loads(status("--json", ",".join(addresses)).stdout)
+    cluster.kill(stuck)
+    assert re.match(
+        rf"Node {stuck} is stuck for \d+ s in a read, in the command STRLEN", document["findings"][0]
+    )
+    assert "skip" not in document["findings"][0]
+    assert [member["id"] for member in document["members"] if member["state"] == "stuck"] == [stuck]
 
 
 @pytest.mark.requires_tool("redis-cli")

@@ -10,10 +10,11 @@ import mmap
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from respraft.config import Config, parse_address
 from respraft.logs import LINES
 from respraft.storage.directory import ACTIVITY
 from respraft.watchdog import process as watchdog
@@ -48,13 +49,21 @@ def shared(activity: Activity, data_dir: Path) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def watched(record: int, limit_s: int) -> Iterator[None]:
-    """Keep a watchdog running. `record` is the descriptor of the activity record. Raises OSError."""
+def watched(record: int, config: Config, hosts: Sequence[str]) -> Iterator[None]:
+    """Keep a watchdog running. Raises OSError.
+
+    Args:
+        record: The descriptor of the activity record.
+        config: Has the limit, and where clients connect.
+        hosts: The numeric addresses of the client port.
+    """
+    _, port = parse_address(config.client.listen)
+    arguments = [str(config.node.watchdog_s), config.client.unixsocket, str(port), *hosts]
     # Both handlers are C functions, which need no interpreter lock.
     libc = ctypes.CDLL(None)
     libc.signal(watchdog.EXIT_SIGNAL, libc["_exit"])
     faulthandler.register(watchdog.EXIT_SIGNAL, record, all_threads=False, chain=True)
-    process = _start(record, limit_s)
+    process = _start(record, arguments)
 
     async def keep() -> None:
         nonlocal process
@@ -64,7 +73,7 @@ def watched(record: int, limit_s: int) -> Iterator[None]:
                 _log.warning("the watchdog has ended with code %d, and is started again", process.returncode)
                 process.communicate()
                 with contextlib.suppress(OSError):  # The next check tries again.
-                    process = _start(record, limit_s)
+                    process = _start(record, arguments)
 
     keeping = asyncio.create_task(keep())
     try:
@@ -87,10 +96,10 @@ def _log_previous(content: bytes) -> None:
     )
 
 
-def _start(record: int, limit_s: int) -> "subprocess.Popen[bytes]":
+def _start(record: int, arguments: Sequence[str]) -> "subprocess.Popen[bytes]":
     """Start the watchdog with this copy of respraft, and without site-packages: it needs only 10 MB then."""
     return subprocess.Popen(
-        [sys.executable, "-S", "-P", "-m", watchdog.__name__, f"/proc/self/fd/{record}", str(limit_s)],
+        [sys.executable, "-S", "-P", "-m", watchdog.__name__, f"/proc/self/fd/{record}", *arguments],
         env={**os.environ, "PYTHONPATH": str(Path(watchdog.__file__).absolute().parents[2])},
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,

@@ -18,7 +18,17 @@ from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
 from respraft.replica.health import LOG
 from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_of
-from respraft.server.stats.node_view import CONNECTED, DNS, MEMORY, REFUSING, SILENT, STOPPED, UP, NodeView
+from respraft.server.stats.node_view import (
+    CONNECTED,
+    DNS,
+    MEMORY,
+    REFUSING,
+    SILENT,
+    STOPPED,
+    STUCK,
+    UP,
+    NodeView,
+)
 
 BEHIND_ENTRIES: Final = 1000
 """A node that lacks more entries than this is behind."""
@@ -190,6 +200,14 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
         )
 
 
+def _stuck_nodes(cluster: Cluster) -> Iterator[str]:
+    """Name the entry and the command in which nodes are stuck."""
+    stalls = [(node.id, node.stuck_in) for node in cluster.nodes if node.stuck_in is not None]
+    if stalls:
+        advice = max(stalls, key=lambda each: each[1].step.can_be_skipped)[1].advice()
+        yield " ".join([*(f"Node {node_id} is {stall}." for node_id, stall in stalls), advice])
+
+
 def _cut_off(cluster: Cluster) -> Iterator[str]:
     if cluster.is_cut_off:
         yield f"There is no quorum without {named(cluster.silent)}. Ask one of them for the status."
@@ -301,7 +319,7 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
             f"Node {node.id} does not answer at {node.address}.{without} Check that its host runs, and "
             "that the network reaches it. If so, the process or its disk hangs: restart it."
         )
-    elif node.state not in (UP, CONNECTED):
+    elif node.state not in (UP, CONNECTED, STUCK):
         yield f"Node {node.id} {NOT_READY.get(node.state, f'is not ready: {node.state}')}."
     elif cut_off:
         yield (
@@ -479,6 +497,7 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 
 
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
+    (Weight.WARNING, _stuck_nodes),  # It is the cause of the next ones.
     (Weight.DOWN, _no_quorum),
     (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
     (Weight.CUT_OFF, _cut_off),

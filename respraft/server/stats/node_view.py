@@ -7,12 +7,15 @@ default that means "nothing is wrong". `Stats.view` fills the fields.
 from dataclasses import dataclass
 from typing import Final
 
+from respraft.watchdog.stall import Stall
+
 FRESH_S: Final = 4.0
 """A node whose last report is older than this does not answer."""
 
 UP: Final = "up"
 SILENT: Final = "no answer"
 STOPPED: Final = "not running"
+STUCK: Final = "stuck"
 REFUSING: Final = "refuses login"
 CONNECTED: Final = "connected"
 """Other nodes have a link to it, but there is no report: it has just started, or its release passes none
@@ -53,8 +56,8 @@ class NodeView:
     address: str
     voter: bool = True
     state: str = SILENT
-    """UP, SILENT, STOPPED (nothing listens at the address), REFUSING, CONNECTED, or what the node says
-    itself."""
+    """UP, SILENT, STOPPED (nothing listens at the address), STUCK, REFUSING, CONNECTED, or what the node
+    says itself."""
     role: str = ""
     leader: int = 0
     """The leader that this node knows; 0: none."""
@@ -106,11 +109,13 @@ class NodeView:
     """Why `respraft status` could not ask the node itself, although the other nodes reach it."""
     suspect: bool = False
     """The node may be at fault for `unreached`, and not the place where `respraft status` runs."""
+    stuck_in: Stall | None = None
+    """What its watchdog has told `respraft status`."""
 
     @property
     def answers(self) -> bool:
         """Whether the status of the node is known."""
-        return self.state not in (SILENT, STOPPED, REFUSING, CONNECTED)
+        return self.state not in (SILENT, STOPPED, STUCK, REFUSING, CONNECTED)
 
     @property
     def takes_part(self) -> bool:

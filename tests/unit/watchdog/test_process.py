@@ -1,5 +1,6 @@
 """The watchdog counts the time in which a node computes or sleeps in one step, and no other time."""
 
+import logging
 import os
 import signal
 import subprocess
@@ -8,7 +9,8 @@ import sys
 import pytest
 
 from respraft.watchdog.activity import Activity, Step
-from respraft.watchdog.process import SAMPLE_S, SLOW_STEP_FACTOR, Sample, Stopwatch, sample_of
+from respraft.watchdog.process import SAMPLE_S, SLOW_STEP_FACTOR, Reporter, Sample, Stopwatch, sample_of
+from respraft.watchdog.stall import Stall, listen, place_of_file
 
 STEP = Step(1, 7, 2, "SET", "")
 
@@ -49,6 +51,36 @@ def test_an_entry_that_makes_progress_gets_more_time():
 def test_a_hang_behind_slow_commands_counts_from_its_beginning():
     slow = [Sample(STEP._replace(progress=number), "S") for number in range(1, 20)]
     assert seconds(slow + [Sample(STEP, "S")] * 9) == 8 * SAMPLE_S
+
+
+@pytest.mark.parametrize(
+    ("state", "held", "stalled_s"),
+    [("R", False, 2), ("R", True, 2), ("S", False, 2), ("S", True, 0), ("D", True, 0), ("T", True, 0)],
+)
+def test_a_stall_counts_with_progress_and_without_a_processor_but_not_in_a_wait_for_the_disk(
+    state, held, stalled_s
+):
+    stopwatch = Stopwatch()
+    for number in range(9):
+        stopwatch.add(Sample(STEP._replace(progress=number), state, 10, held))
+    assert stopwatch.stalled_s == stalled_s
+    stopwatch.add(Sample(STEP._replace(number=2), state, 10, held))
+    assert stopwatch.stalled_s == 0
+
+
+def test_a_stall_is_logged_once_and_its_socket_is_open_only_while_it_lasts(tmp_path, caplog):
+    places = [place_of_file(str(tmp_path))]
+    reporter = Reporter(places)
+    with caplog.at_level(logging.INFO):
+        for seconds in (2, 3):
+            reporter.note(Stall(STEP, seconds, 20))
+        assert listen(places) == []
+        reporter.note(None)
+    [free] = listen(places)
+    free.close()
+    begin, end = caplog.messages
+    assert begin.startswith("this node is stuck for 2 s in log entry 7 of term 2, in the command SET. ")
+    assert end.startswith("this node continues. It was stuck for 3 s in log entry 7")
 
 
 def test_a_paused_process_is_seen_as_held(tmp_path):
