@@ -138,10 +138,11 @@ class Reference:
             machine.set_wall_offset(offset_ms)
         if batch is not None:
             machine.apply(index, time_ms, batch.commands, batch.databases, ())
+        imports = machine.imports()  # Expiry may pass their keys, or end them.
         expired = machine.expire(index, time_ms)
         effects = list(machine.commit({}))
         assert all(each.revision >> PLACE_BITS == index for each in effects), f"entry {index}: {effects}"
-        if batch is not None or expired or has_stepped or not rows:
+        if batch is not None or expired or imports or has_stepped or not rows:
             machine.flush()
             rows = self._store.rows().copy()
         probed = self._probes and self._rng.random() < PROBED
