@@ -86,7 +86,7 @@ def _is_prepared(directory: DataDirectory, config: Config) -> bool:
     try:
         if is_new(directory):
             return False
-        found, _ = check_log(directory)
+        found = check_log(directory)[0]
     except (StartRefused, StorageFailed):
         return False
     return found.identity.replaces == config.node.id and found.head.last_index == 0
@@ -97,7 +97,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
     try:
         if is_new(directory) or is_given_up(directory.path):
             return True
-        found, _ = check_log(directory)
+        found, _, tail = check_log(directory)
     except LogDamaged:
         return True
     if not found.identity.start_counter:
@@ -110,7 +110,7 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
         raise RepairRefused(str(error)) from error
     if not found.head.last_index:
         return True  # The node was started with a new disk. The other nodes refuse it.
-    if is_damaged(directory.raft, log_options()):
+    if tail is None and is_damaged(directory.raft, log_options()):  # RocksDB cannot open a torn log.
         return True
     state = directory.path / STATES / str(found.head.state_number)
     if _is_state_unusable(state, found.head.first_index > 1):

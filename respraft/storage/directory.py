@@ -10,6 +10,8 @@
         activity      the log entry and the command that the node executes (`watchdog/activity.py`)
         skipped-N.txt the commands of a log entry that `respraft skip` has dropped
         rejoin.json   instructions of `respraft repair` for the next start (`rejoin.py`)
+        torn-write-T/ the incomplete last write that was cut off the log at that time (`log_tail.py`)
+        log-check/    copies of the write-ahead logs, while a start checks such a cut
         set-aside-T/  data that `respraft repair` moved aside at that time
 
 Code that creates a directory also syncs its parent: RocksDB syncs the content of its directory, but not the
@@ -21,6 +23,7 @@ import io
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -113,6 +116,15 @@ def make_directory(path: Path) -> None:
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     for step in reversed(missing):
         sync_directory(step.parent)
+
+
+def dated_directory(parent: Path, prefix: str) -> Path:
+    """Make a durable directory whose name ends with the present time. Raises OSError."""
+    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
+    path = parent / f"{prefix}-{moment}Z"
+    path.mkdir(mode=0o700)
+    sync_directory(parent)
+    return path
 
 
 def sync_directory(path: Path) -> None:

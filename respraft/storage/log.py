@@ -12,13 +12,14 @@ Removed entries are deleted as a range in such a batch. A compaction frees their
 
 `open_log` opens a log in these steps. Only the last one changes anything on disk:
 
-1. Lock the directory. Check RocksDB's files for damage at which RocksDB would hang.
+1. Lock the directory. Look for a torn last write (`log_tail.py`), which the next steps leave out. Check
+   RocksDB's files for damage at which RocksDB would hang.
 2. Open the database *read-only*: RocksDB replays its write-ahead log and writes nothing. The recovery mode is
    `tolerate_corrupted_tail_records`: unreadable records are an error, except at the end. (The default mode
    silently drops synced writes behind a flipped bit. This mode does so for some bits, too.)
 3. Compare the write counter with the mark: a log that ends before the mark has lost writes.
 4. Read every entry: its checksums, index and term, and whether it follows the previous entry.
-5. Open the database for writing, and store the identity with a higher start counter.
+5. Cut the torn write off, open the database for writing, and store the identity with a higher start counter.
 
 A log without a mark is refused as well. A directory that lacks one file may lack others, for example after an
 incomplete copy, and without the mark nobody can tell.
@@ -45,6 +46,7 @@ from respraft.storage.log_options import log_options
 from respraft.storage.log_payloads import PAYLOAD_BYTES_MIN, PayloadFiles, read_payload
 from respraft.storage.log_record import Found, RecordDamaged
 from respraft.storage.log_space import LogSpace
+from respraft.storage.log_tail import cut_tail
 from respraft.storage.rocksdb import open_database
 
 RECENT_WRITES: Final = 7
@@ -375,11 +377,13 @@ def open_log(
     """
     directory = DataDirectory(path)
     try:
-        found, last_crc = Found(identity=NodeIdentity(replaces=replaces)), 0
+        found, last_crc, tail = Found(identity=NodeIdentity(replaces=replaces)), 0, None
         if not is_new(directory):
-            found, last_crc = check_log(directory)
+            found, last_crc, tail = check_log(directory)
         place = f"data directory {directory.path}"
         identity = identity_at_start(found.identity, node_id, cluster_id, place=place)
+        if tail is not None:
+            cut_tail(tail, directory, found)
         log = _open_for_writing(directory, found, last_crc, memory_bytes)
     except OSError as error:
         directory.close()

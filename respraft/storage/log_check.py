@@ -19,6 +19,7 @@ from respraft.storage.log_mark import MarkUnreadable, read_mark
 from respraft.storage.log_options import log_options
 from respraft.storage.log_payloads import PayloadDamaged, read_payload
 from respraft.storage.log_record import Found, RecordDamaged, UnknownFormat
+from respraft.storage.log_tail import Tail, find_tail, logs_without
 from respraft.storage.rocksdb import find_recycled_record, open_database
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
@@ -68,21 +69,38 @@ def is_new(directory: DataDirectory) -> bool:
     raise _log_damaged(directory, f"the log is missing, but write {marked} was acknowledged", current)
 
 
-def check_log(directory: DataDirectory) -> tuple[Found, int]:
-    """Read the whole log. Return what it holds, and the checksum of its last record.
+def check_log(directory: DataDirectory) -> tuple[Found, int, Tail | None]:
+    """Read the whole log. Return what it holds, the checksum of its last record, and a torn last write.
+
+    That write is not part of the log. It must be cut off before the log is opened for writing.
 
     Raises:
         LogDamaged: The log is damaged, or an acknowledged write is missing.
         WrongDirectory: A newer respraft wrote the log.
         StorageFailed, OSError: The log could not be read.
     """
-    recycled = find_recycled_record(directory.raft)
+    tail = find_tail(directory.raft)
+    if tail is None:
+        return *_check_database(directory, directory.raft), None
+    with logs_without(tail, directory) as logs:
+        found, last_crc = _check_database(directory, logs)
+    if tail.has_later_write(found.counter + 1):
+        problem = f"write {found.counter + 1} at offset {tail.offset} is damaged, and later writes follow it"
+        raise _log_damaged(directory, problem, tail.file)
+    return found, last_crc, tail
+
+
+def _check_database(directory: DataDirectory, logs: Path) -> tuple[Found, int]:
+    """Check the database, with the write-ahead logs in `logs`."""
+    recycled = find_recycled_record(directory.raft, logs)
     if recycled is not None:
         file, offset = recycled
         raise _log_damaged(directory, f"the record at offset {offset} has an impossible type", file)
     marked = read_mark(directory.mark) or 0
+    options = log_options()
+    options.set_wal_dir(str(logs))
     try:
-        database = open_database(directory.raft, log_options(), AccessType.read_only(False))
+        database = open_database(directory.raft, options, AccessType.read_only(False))
     except Exception as error:
         raise refusal_of(directory, error) from error
     try:

@@ -17,7 +17,7 @@ So a crash leaves at most bytes and files that no record names. The next start d
 import contextlib
 import os
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
@@ -65,6 +65,14 @@ def read_payload(directory: Path, index: Index, place: Place) -> bytes:
     return payload
 
 
+def file_with_unused_end(directory: Path, places: Sequence[tuple[Index, Place]]) -> Path | None:
+    """Return the newest file, if it has bytes behind the last of these places. Raises OSError."""
+    sizes = _sizes_in(directory)
+    number = max(sizes, default=0)
+    used = max((place.offset + place.size for _, place in places if place.file == number), default=0)
+    return _path_of(directory, number) if sizes.get(number, 0) > used else None
+
+
 class PayloadFiles:
     """Writes and deletes the payload files. The thread that writes the log calls it.
 
@@ -76,11 +84,7 @@ class PayloadFiles:
         """Begin with the places of all entries in the log, in order. Raises OSError."""
         self._directory = directory
         self._used = deque([(index, place.file) for index, place in places])
-        self._sizes = {
-            int(path.stem): path.stat().st_size
-            for path in directory.glob(f"*{_SUFFIX}")
-            if path.stem.isdigit()
-        }
+        self._sizes = _sizes_in(directory)
         self.size_bytes = sum(self._sizes.values())
         """Of all files. Any thread may read it."""
         self._number = max(self._sizes, default=0)  # Of the newest file.
@@ -151,6 +155,11 @@ class PayloadFiles:
         if descriptor is not None:
             with contextlib.suppress(OSError):  # What counts was synced.
                 os.close(descriptor)
+
+
+def _sizes_in(directory: Path) -> dict[int, int]:
+    paths = directory.glob(f"*{_SUFFIX}")
+    return {int(path.stem): path.stat().st_size for path in paths if path.stem.isdigit()}
 
 
 def _path_of(directory: Path, number: int) -> Path:

@@ -15,13 +15,12 @@ refused (`check_rejoin`).
 
 import os
 from contextlib import closing
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from respraft.storage.directory import ACTIVITY, DataDirectory, sync_directory
+from respraft.storage.directory import ACTIVITY, DataDirectory, dated_directory, sync_directory
 from respraft.storage.interface import NodeIdentity, StartRefused
 from respraft.storage.state_directory import CHECKPOINTS, STATES, WORKERS, WRONG_STATE
 
@@ -95,9 +94,7 @@ def set_aside(data_dir: Path) -> Path | None:
     found = [path for name in _DATA if (path := data_dir / name).exists()]
     if not found:
         return None
-    moment = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
-    target = data_dir / f"set-aside-{moment}Z"
-    target.mkdir(mode=0o700)
+    target = dated_directory(data_dir, "set-aside")
     for path in found:
         path.rename(target / path.name)
     sync_directory(target)

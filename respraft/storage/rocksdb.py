@@ -5,6 +5,7 @@ import struct
 from pathlib import Path
 from typing import Final
 
+import anycrc
 from rocksdict import AccessType, BottommostLevelCompaction, CompactOptions, Options, Rdict
 
 from respraft.storage.interface import StorageFailed
@@ -24,6 +25,16 @@ BLOCK_BYTES: Final = 32 * 1024
 _HEADER_BYTES: Final = 7
 
 _LENGTH_AND_TYPE: Final = struct.Struct("<HB")
+
+_HEADER: Final = struct.Struct("<IHB")
+
+_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+"""The types of records: a whole write, or a part of one that crosses the end of a block."""
+
+_CRC_MASK: Final = 0xA282EAD8
+"""A header has the checksum of type and data, rotated right by 15 bits, plus this number."""
+
+_crc32c: Final = anycrc.Model("CRC32-ISCSI").calc
 
 _RECYCLED_TYPES: Final = frozenset({5, 6, 7, 8, 11, 131})
 
@@ -108,7 +119,42 @@ def limit_own_files(options: Options) -> None:
     options.set_max_manifest_file_size(MANIFEST_BYTES_MAX)
 
 
-def find_recycled_record(directory: Path) -> tuple[Path, int] | None:
+def end_of_intact_writes(content: bytes) -> int:
+    """Return the offset up to which a write-ahead log consists of whole writes with right checksums.
+
+    `find_recycled_record` describes the format.
+    """
+    view, size = memoryview(content), len(content)
+    position = end = 0
+    expected = _FULL, _FIRST
+    while position + _HEADER_BYTES <= size:
+        left = BLOCK_BYTES - position % BLOCK_BYTES
+        if left < _HEADER_BYTES:
+            position += left
+            continue
+        stored, length, kind = _HEADER.unpack_from(content, position)
+        after = position + _HEADER_BYTES + length
+        if kind not in expected or after > size or _HEADER_BYTES + length > left:
+            break
+        crc = _crc32c(view[position + _HEADER_BYTES - 1 : after])
+        if ((crc >> 15 | crc << 17) + _CRC_MASK) & 0xFFFFFFFF != stored:
+            break
+        position = after
+        if kind in (_FULL, _LAST):
+            end, expected = after, (_FULL, _FIRST)
+        else:
+            expected = _MIDDLE, _LAST
+    return end
+
+
+def without_block_headers(data: bytes, offset: int) -> bytes:
+    """Return the bytes at `offset` of a write-ahead log without the headers that interrupt a write."""
+    first = -offset % BLOCK_BYTES
+    blocks = range(first, len(data), BLOCK_BYTES)
+    return b"".join([data[:first], *[data[at + _HEADER_BYTES : at + BLOCK_BYTES] for at in blocks]])
+
+
+def find_recycled_record(directory: Path, logs: Path | None = None) -> tuple[Path, int] | None:
     """Return the file and the offset of the first record at which RocksDB would hang, or None.
 
     Write-ahead logs and MANIFESTs consist of blocks of 32 KiB with records:
@@ -120,13 +166,12 @@ def find_recycled_record(directory: Path) -> tuple[Path, int] | None:
     0.3.29) reads the same record forever, and the node would hang at its start (compare
     facebook/rocksdb#13333). RocksDB finds all other damage itself.
 
-    Raises OSError.
+    `logs` has the write-ahead logs, if they are not those in `directory`. Raises OSError.
     """
-    for path in sorted(directory.iterdir()):
-        if path.suffix == ".log" or path.name.startswith("MANIFEST-"):
-            offset = _scan(path)
-            if offset is not None:
-                return path, offset
+    for path in sorted([*(logs or directory).glob("*.log"), *directory.glob("MANIFEST-*")]):
+        offset = _scan(path)
+        if offset is not None:
+            return directory / path.name, offset
     return None
 
 

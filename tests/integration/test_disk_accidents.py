@@ -1,0 +1,74 @@
+"""Real nodes on what is left after a power failure, a deleted log, a rollback or a cloned volume."""
+
+import shutil
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import respraft
+from examples.counter import Counter
+from respraft.raft.message import KIND_NORMAL, Entry
+from respraft.storage.log import open_log
+from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration.ports import LOOPBACK, free_ports
+from tests.unit.storage.test_damage import wal, write_mark
+from tests.unit.storage.test_log_tail import PAGE, noise, overwrite
+
+
+def tear(data: Path, lost_pages: tuple[int, ...]) -> None:
+    """Add a write of five pages to the log of a stopped node, torn by a power failure during its sync."""
+    image = data.with_name("image")
+    with closing(open_log(data, 0, "")) as log:
+        start, last = wal(data).stat().st_size, log.last_index()
+        log.append(log.hard_state(), [Entry(last + 1, log.term(last), 0, KIND_NORMAL, noise(18_000))])
+        shutil.copytree(data, image)
+    shutil.rmtree(data)
+    image.rename(data)
+    write_mark(data, 1)
+    size = wal(data).stat().st_size
+    for page in lost_pages:
+        low = max(start, page * PAGE)
+        overwrite(wal(data), low, bytes(min(size, (page + 1) * PAGE) - low))
+
+
+def tool(cluster: Cluster, node_id: int, *words: str) -> str:
+    """Run a command of `respraft` on the data of a node, and return what it says."""
+    config = cluster.nodes[node_id].directory / "respraft.toml"
+    command = [sys.executable, "-m", "respraft", *words, "--config", str(config)]
+    done = subprocess.run(command, cwd=REPOSITORY, input="", capture_output=True, text=True, check=False)
+    return " ".join((done.stdout + done.stderr).split())
+
+
+@pytest.mark.quick
+def test_all_nodes_start_after_a_power_failure_has_torn_their_last_writes(
+    make_cluster: ClusterFactory,
+) -> None:
+    cluster = make_cluster().start()
+    values = {"small": b"1", "in a payload file": noise(200_000)}
+    with cluster.client(1) as client:
+        client.mset(values)
+    cluster.kill(1, 2, 3)
+    for node_id, lost_pages in {1: (0,), 2: (1, 3), 3: (1, 2, 3, 4)}.items():
+        tear(cluster.nodes[node_id].data, lost_pages)
+    cluster.start()
+    for node_id in cluster.nodes:
+        assert "was cut off" in cluster.log_text(node_id)
+        with cluster.client(node_id) as client:
+            assert client.mget(list(values)) == list(values.values())
+
+    cluster.kill(1, 2, 3)
+    tear(cluster.nodes[1].data, (2,))
+    assert "is intact" in tool(cluster, 1, "repair", "--rejoin")
+    assert "is now the only member" in tool(cluster, 1, "recover", "--yes")
+
+
+def test_a_node_of_the_library_starts_after_a_torn_write(tmp_path: Path) -> None:
+    members = [respraft.Member(1, f"{LOOPBACK}:{free_ports(1)[0]}")]
+    configuration = respraft.Configuration(id=1, directory=tmp_path / "data", members=members, timeout_s=60)
+    for total in (1, 2):
+        with respraft.Node(Counter(), configuration) as node:
+            assert node.write(b"1") == total
+        tear(tmp_path / "data", (1,))
