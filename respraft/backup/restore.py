@@ -1,7 +1,7 @@
 """`respraft restore`: make the data directory of a new cluster from a backup.
 
-The data directory must be empty or missing. The log is written last. So if the process is killed before, the
-node takes the directory for a new one, and another `respraft restore` begins again.
+The data directory must be empty or missing. The log is written last. So if the process is killed before, no
+node starts with the directory. The operator empties it, and restores again.
 """
 
 import contextlib
@@ -20,7 +20,7 @@ from respraft.replica.applier import META_LEVEL
 from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.directory import DataDirectory, make_directory
-from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.interface import DirectoryInUse, StartRefused, StorageFailed
 from respraft.storage.log import open_log
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
@@ -57,6 +57,8 @@ def restore(backup: Backup, config: Config, advance: Callable[[int], object]) ->
     try:
         number = _unpack(backup, data_dir, advance)
         _found(config, backup.manifest.cluster_id, number, node)
+    except (DirectoryInUse, ConfigError):
+        raise  # Another process has come first, and the files are its own.
     except BaseException:
         _clear(data_dir, existed=existed)
         raise
@@ -98,6 +100,7 @@ def unpack(backup: Backup, directories: StateDirectories, advance: Callable[[int
 def _unpack(backup: Backup, data_dir: Path, advance: Callable[[int], object]) -> int:
     directory = DataDirectory(data_dir)
     try:
+        check_empty(data_dir)
         directories = StateDirectories(data_dir)
         make_directory(directories.path(1))  # State 1 belongs to the new log, and stays empty.
         return unpack(backup, directories, advance)
@@ -109,7 +112,7 @@ def _found(config: Config, old_cluster_id: str, number: int, node: Founder) -> N
     data_dir = config.node.data_dir
     store = open_state(StateDirectories(data_dir).path(number))
     try:
-        log = open_log(data_dir, node.id, config.cluster.id or old_cluster_id)
+        log = open_log(data_dir, node.id, config.cluster.id or old_cluster_id, restores=True)
         try:
             note_others(data_dir, config.cluster.members, node)
             refound(log, store, number, node)

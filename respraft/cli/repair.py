@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 
 from respraft.config import Config, ConfigError
+from respraft.node.startup import check_state
 from respraft.raft.configuration import Configuration, Member
 from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
@@ -35,6 +36,7 @@ from respraft.storage.rejoin import Rejoin, is_given_up, read_rejoin, set_aside,
 from respraft.storage.rocksdb import is_damaged
 from respraft.storage.state import RocksStateStore, state_options
 from respraft.storage.state_directory import STATES
+from respraft.storage.state_files import read_stopped
 
 _READ_BYTES: Final = 8 << 20
 """Memory for reading an old state."""
@@ -112,24 +114,16 @@ def _is_unusable(directory: DataDirectory, config: Config) -> bool:
         return True  # The node was started with a new disk. The other nodes refuse it.
     if tail is None and is_damaged(directory.raft, log_options()):  # RocksDB cannot open a torn log.
         return True
-    state = directory.path / STATES / str(found.head.state_number)
-    if _is_state_unusable(state, found.head.first_index > 1):
-        return True
-    return state.exists() and is_damaged(state, state_options(_READ_BYTES, _READ_BYTES))
-
-
-def _is_state_unusable(path: Path, needed: bool) -> bool:
-    """Return whether the state cannot be read, or is missing although the log does not contain all of it."""
-    if not path.exists():
-        return needed
+    head = found.head
+    state = directory.path / STATES / str(head.state_number)
     try:
-        store = _open_state(path)
-        try:
-            return needed and store.get(META_PREFIX + META_CONFIGURATION) is None
-        finally:
-            store.close()
+        check_state(directory.path, head.state_number, head.first_index, head.last_index)
+        if not state.exists():
+            return False
+        RocksStateStore(state, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES).close()
     except (StartRefused, StorageFailed):
         return True
+    return is_damaged(state, state_options(_READ_BYTES, _READ_BYTES))
 
 
 def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rejoin:
@@ -157,21 +151,13 @@ def _note(config: Config, contacts: Sequence[str], before: Rejoin | None) -> Rej
 
 def _old_members(data_dir: Path) -> tuple[Member, ...]:
     """Return the members of the cluster as of the newest state that can be read."""
-    states = sorted((data_dir / STATES).glob("[0-9]*"), key=lambda path: path.name.zfill(20), reverse=True)
-    for path in states:
+    numbers = [int(path.name) for path in (data_dir / STATES).glob("*") if path.name.isdigit()]
+    for number in sorted(numbers, reverse=True):
         with contextlib.suppress(StartRefused, StorageFailed, msgspec.DecodeError):
-            store = _open_state(path)
-            try:
-                configuration = store.get(META_PREFIX + META_CONFIGURATION)
-            finally:
-                store.close()
+            configuration = read_stopped(data_dir, number, META_PREFIX + META_CONFIGURATION)
             if configuration is not None:
                 return Configuration.decode(configuration).members
     return ()
-
-
-def _open_state(path: Path) -> RocksStateStore:
-    return RocksStateStore(path, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES)
 
 
 def _report(config: Config, note: Rejoin) -> str:

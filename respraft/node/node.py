@@ -34,7 +34,7 @@ from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
 from respraft.node.snapshots import StateThread
-from respraft.node.startup import check_format, start_replica
+from respraft.node.startup import check_format, check_state, start_replica
 from respraft.node.status_log import StatusLog
 from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.interface import Identity as PeerSelf
@@ -150,11 +150,13 @@ class ConsensusNode(Generic[M]):
                 start_log(log_store, config.node.id, config.cluster.id)
             self.log_store = log_store
             self._states = StateDirectories(config.node.data_dir)
-            self._store: StateStore = self._open_state(self.log_store.state_number())
+            number = log_store.state_number()
+            check_state(config.node.data_dir, number, log_store.first_index(), log_store.last_index())
+            self._store: StateStore = self._open_state(number)
             opened.callback(self._close_state)
             self.machine = machine(self._store)
             self.replica = start_replica(config, self.log_store, self.machine)
-            self._states.clean(self.log_store.state_number())
+            self._states.clean(number)
             self._opened = opened.pop_all()
 
     # -- Start and stop ------------------------------------------------------------------------------

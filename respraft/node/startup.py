@@ -26,6 +26,8 @@ from respraft.replica.rollback_check import has_start_counter, lives_in, nonce_o
 from respraft.replica.state_machine import META_PREFIX, Machine
 from respraft.replica.status import Identity
 from respraft.storage.interface import LogStore, StartRefused, WrongDirectory
+from respraft.storage.state_directory import StateDirectories
+from respraft.storage.state_files import read_stopped
 from respraft.storage.state_interface import KEY_OF_CONVERSION, StateStore
 
 STATE_FORMAT: Final = 1
@@ -40,6 +42,42 @@ _READ_BYTES: Final = 4 << 20
 
 _RECORDS: Final = (b"r", b"s")
 """The range of a keyspace's records. A state of the library has no rows there."""
+
+
+def check_state(data_dir: Path, number: int, first_index: int, last_index: int) -> None:
+    """Refuse a state that does not belong to the log, before anything opens it for writing or deletes others.
+
+    Args:
+        data_dir: The data directory.
+        number: The state that the log names.
+        first_index: The first entry of the log.
+        last_index: Its last entry.
+
+    Raises:
+        StartRefused: A start could delete the only copy of some data.
+        StorageFailed, OSError: The state cannot be read.
+    """
+    states = StateDirectories(data_dir)
+    path = states.path(number)
+    applied = read_stopped(data_dir, number, META_PREFIX + META_APPLIED)
+    if not (path / "CURRENT").exists() and (others := states.with_rows()):
+        raise _mismatch(data_dir, f"the log needs {path}, which is missing, and does not know {others[0]}")
+    _check_applied(data_dir, decode_applied(applied)[0], first_index, last_index)
+
+
+def _check_applied(data_dir: Path, applied_index: int, first_index: int, last_index: int) -> None:
+    if not first_index - 1 <= applied_index <= last_index:
+        held = f"the log holds entries {first_index} to {last_index}"
+        raise _mismatch(data_dir, f"the state ends at entry {applied_index}, and {held}")
+
+
+def _mismatch(data_dir: Path, problem: str) -> StartRefused:
+    return StartRefused(
+        f"log and state in {data_dir} do not belong together: {problem}. One of them was removed or replaced "
+        "by an older copy. Nothing was changed. Put both back as they were when the node last ran. If that "
+        "is not possible, run `respraft repair --rejoin --config FILE` (or with the node's flags): it sets "
+        "this data aside, and the node joins the cluster again as a new member"
+    )
 
 
 def check_format(store: StateStore, path: Path, log_store: LogStore | None = None) -> None:
@@ -105,15 +143,7 @@ def start_replica(config: Config, log_store: LogStore, machine: Machine) -> Repl
     identity = log_store.identity()
     hard_state = log_store.hard_state()
     applied_index = load_applied(machine)[0]
-    first_index, last_index = log_store.first_index(), log_store.last_index()
-    if not first_index - 1 <= applied_index <= last_index:
-        raise StartRefused(
-            f"log and state in {config.node.data_dir} do not belong together: the state ends at entry "
-            f"{applied_index}, and the log holds entries {first_index} to {last_index}. One of them was "
-            "removed or replaced by an older copy. Nothing was changed. Put both back as they were when the "
-            "node last ran. If that is not possible, run `respraft repair --rejoin --config FILE` (or with "
-            "the node's flags): it sets this data aside, and the node joins the cluster again as a new member"
-        )
+    _check_applied(config.node.data_dir, applied_index, log_store.first_index(), log_store.last_index())
     configuration = machine.meta(META_CONFIGURATION)
     core = RaftNode(
         node_id=identity.node_id,

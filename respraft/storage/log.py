@@ -39,7 +39,7 @@ from respraft.raft.ready import HardState
 from respraft.storage import log_record
 from respraft.storage.directory import DataDirectory, make_directory, sync_directory
 from respraft.storage.interface import LogStatus, LogStore, NodeIdentity, StorageFailed
-from respraft.storage.log_check import check_log, is_new, refusal_of
+from respraft.storage.log_check import check_log, check_no_state, is_new, refusal_of
 from respraft.storage.log_head import after_append, after_cut, after_install, identity_at_start
 from respraft.storage.log_mark import Mark
 from respraft.storage.log_options import log_options
@@ -360,7 +360,13 @@ class RocksLog(LogStore):
 
 
 def open_log(
-    path: Path, node_id: int, cluster_id: str, *, replaces: int = 0, memory_bytes: int = 0
+    path: Path,
+    node_id: int,
+    cluster_id: str,
+    *,
+    replaces: int = 0,
+    memory_bytes: int = 0,
+    restores: bool = False,
 ) -> RocksLog:
     """Open the Raft log in a data directory, or create both. The directory is locked until the log is closed.
 
@@ -370,6 +376,7 @@ def open_log(
         cluster_id: The cluster that the directory belongs to. An empty one accepts any.
         replaces: For a new directory: see `NodeIdentity`.
         memory_bytes: The node's limit, or 0.
+        restores: The log is new, and the caller has put a state into the directory for it.
 
     Raises:
         StartRefused: LogDamaged, WrongDirectory or DirectoryInUse. The message is for the operator.
@@ -380,6 +387,8 @@ def open_log(
         found, last_crc, tail = Found(identity=NodeIdentity(replaces=replaces)), 0, None
         if not is_new(directory):
             found, last_crc, tail = check_log(directory)
+        elif not restores:
+            check_no_state(directory)
         place = f"data directory {directory.path}"
         identity = identity_at_start(found.identity, node_id, cluster_id, place=place)
         if tail is not None:

@@ -21,6 +21,7 @@ from respraft.storage.log_payloads import PayloadDamaged, read_payload
 from respraft.storage.log_record import Found, RecordDamaged, UnknownFormat
 from respraft.storage.log_tail import Tail, find_tail, logs_without
 from respraft.storage.rocksdb import find_recycled_record, open_database
+from respraft.storage.state_directory import StateDirectories
 
 _FILE_NAMES: Final = re.compile(r"\b(\d{6,}\.(?:log|sst)|MANIFEST-\d+)\b|\bCURRENT\b")
 
@@ -67,6 +68,18 @@ def is_new(directory: DataDirectory) -> bool:
     if marked == 0:
         return True  # The very first start crashed before it had created the log.
     raise _log_damaged(directory, f"the log is missing, but write {marked} was acknowledged", current)
+
+
+def check_no_state(directory: DataDirectory) -> None:
+    """Raise LogDamaged if a directory without a log has a state, which a new log would give up."""
+    if states := StateDirectories(directory.path).with_rows():
+        raise LogDamaged(
+            f"{states[0]} has data, but there is no Raft log in {directory.raft}: it was deleted, or "
+            "`respraft restore` was interrupted. This may be the only copy of the data. Nothing was changed. "
+            "Put raft/ and log.mark back as they were when the node last ran. If that is not possible and "
+            "the other nodes have a leader, run `respraft repair --rejoin --config FILE` (or with the node's "
+            "flags). Otherwise move the directory to a safe place, and restore a backup"
+        )
 
 
 def check_log(directory: DataDirectory) -> tuple[Found, int, Tail | None]:

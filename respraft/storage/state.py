@@ -122,7 +122,7 @@ class RocksStateStore(StateStore):
             StartRefused: The database is damaged, or holds an incomplete step.
         """
         if not read_only:
-            _refuse_damage(path)
+            refuse_damage(path)
         self._ingested = path / INGESTED_FILE
         self._read_only = read_only
         self._write_buffer_bytes = write_buffer_bytes
@@ -369,9 +369,11 @@ class RocksStateStore(StateStore):
         return place
 
 
-def _refuse_damage(path: Path) -> None:
-    """Raise StartRefused if RocksDB would hang at damage in its files."""
+def refuse_damage(path: Path) -> None:
+    """Raise StartRefused if RocksDB would hang at damage in its files, or take them for a new database."""
     try:
+        if not (path / "CURRENT").exists() and any(path.glob("*.sst")):
+            raise _damaged(f"{path / 'CURRENT'} is missing")
         found = find_recycled_record(path) if path.is_dir() else None
     except OSError as error:
         raise StorageFailed(f"cannot read the state database {path}: {error}") from error

@@ -6,7 +6,8 @@
     DIR/wrong-state       exists if the current state differs from that of other nodes and must be replaced
 
 A state that arrives from another node gets the next number. It becomes the current state when the log names
-it, and it is durable by then. A crash may leave other directories behind. The next start removes them.
+it, and it is durable by then. A crash may leave other directories behind. The next start removes them,
+but only if the current state is there: otherwise one of them may be the only copy of the data.
 """
 
 import os
@@ -34,6 +35,12 @@ class StateDirectories:
     def path(self, number: int) -> Path:
         """Return the directory of state `number`. It may not exist yet."""
         return self._states / str(number)
+
+    def with_rows(self) -> list[Path]:
+        """Return the states and the copies of states that have rows on disk."""
+        parents = (self._states, self._checkpoints, self._workers)
+        numbered = [path for parent in parents for path in _numbered(parent)]
+        return list(dict.fromkeys([table.parent for path in numbered for table in path.rglob("*.sst")]))
 
     def clean(self, current: int) -> list[Path]:
         """Remove and return all directories except that of state `current`."""

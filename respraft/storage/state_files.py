@@ -9,7 +9,11 @@ import os
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from respraft.storage.state import RocksStateStore
+from rocksdict import AccessType
+
+from respraft.storage.interface import StorageFailed
+from respraft.storage.rocksdb import open_database
+from respraft.storage.state import refuse_damage, state_options
 from respraft.storage.state_directory import StateDirectories, remove_state
 
 _READ_BYTES: Final = 8 << 20
@@ -89,10 +93,22 @@ class ArrivingState:
 
 
 def read_stopped(data_dir: Path, number: int, key: bytes) -> bytes | None:
-    """Return one row of state `number` in the data directory of a stopped node. Raises StorageFailed."""
+    """Return one row of state `number` in the data directory of a stopped node.
+
+    It changes nothing. When RocksDB opens a database for writing, it deletes the files that it does not know.
+
+    Raises:
+        StartRefused, StorageFailed: The state is damaged, or cannot be read.
+    """
     path = StateDirectories(data_dir).path(number)
-    if not path.exists():
-        return None
-    store = RocksStateStore(path, write_buffer_bytes=_READ_BYTES, block_cache_bytes=_READ_BYTES)
-    with contextlib.closing(store):
-        return store.get(key)
+    refuse_damage(path)
+    try:
+        if not (path / "CURRENT").exists():
+            return None
+        options = state_options(_READ_BYTES, _READ_BYTES)
+        options.set_skip_stats_update_on_db_open(True)
+        with contextlib.closing(open_database(path, options, AccessType.read_only(False))) as database:
+            value: bytes | None = database.get(key)
+    except Exception as error:
+        raise StorageFailed(f"cannot open the state database {path}: {error}") from error
+    return value

@@ -148,7 +148,8 @@ class BackupSchedule:
         path = self._directory / f"{self._prefix()}{taken.strftime(_TIME)}.backup"
         with new_file(path) as file:
             pack(file, manifest, read)
-        for old in self.known()[: -self._config.keep]:
+        # If the clock was set back, the new backup has the oldest name.
+        for old in sorted(self.known(), key=path.__eq__)[: -self._config.keep]:
             old.unlink()
         return path
 
