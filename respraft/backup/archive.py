@@ -22,7 +22,7 @@ from typing import Any, BinaryIO, Final, Protocol, cast
 import msgspec
 import zstandard
 
-from respraft.peer.snapshot_transfer import FileSize, problem_of
+from respraft.peer.snapshot_transfer import FILES_MAX, FileSize, problem_of
 
 FORMAT: Final = 1
 """Increase it if older versions of respraft cannot read a backup any more."""
@@ -36,7 +36,7 @@ CHUNK_BYTES: Final = 1 << 20
 
 COMPRESSION_LEVEL: Final = 1
 
-_TEXT_BYTES_MAX: Final = 4 << 20
+_TEXT_BYTES_MAX: Final = 128 * FILES_MAX
 """Longest manifest and list of checksums: enough for the most files that a snapshot may have."""
 
 

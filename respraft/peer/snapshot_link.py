@@ -12,7 +12,7 @@ from respraft.config import PeerConfig
 from respraft.peer.codec import HANDSHAKE, SNAPSHOT, FrameReader, PeerProtocolError, encode_frame
 from respraft.peer.handshake import Handshake
 from respraft.peer.link import Link
-from respraft.peer.snapshot_transfer import CODEC, SnapshotMessage
+from respraft.peer.snapshot_transfer import CODEC, OFFER_BYTES_MAX, SnapshotMessage
 
 WAITING_MAX: Final = 4
 """With this many waiting messages the link stops reading from the socket."""
@@ -32,7 +32,7 @@ class SnapshotLink(Link):
         """The buffer of the transport is full."""
         self._news = asyncio.Event()
         self._waiting: deque[SnapshotMessage] = deque()
-        self._reader = FrameReader(config.frame_bytes_max)
+        self._reader = FrameReader(max(config.frame_bytes_max, OFFER_BYTES_MAX))
         self._reading = True
 
     def write(self, message: SnapshotMessage) -> None:

@@ -38,8 +38,11 @@ from respraft.raft.message import Index, NodeId, Term
 WINDOW_BYTES: Final = 4 << 20
 """Most bytes that are sent and not acknowledged: 32 ms of transfer at 1 Gbit/s, so a disk may pause."""
 
-FILES_MAX: Final = 10_000
-"""Most files of one snapshot. This is enough for about 600 GiB, or 200 GiB with small blob files."""
+FILES_MAX: Final = 1_000_000
+"""Most files of one snapshot: enough for 20 TiB. Releases before 0.4.0 accept 10,000."""
+
+OFFER_BYTES_MAX: Final = 32 * FILES_MAX
+"""Longest offer. It is one frame, and RocksDB's names are short."""
 
 FILE_BYTES_MAX: Final = 1 << 40
 
@@ -263,6 +266,7 @@ class SnapshotReceiver:
         """
         _check_offer(offer)
         self.offer = offer
+        self._size = offer.size
         self._own_id = own_id
         self._progress = _Progress(offer.files)
         self._writing: tuple[int, int] | None = None  # Size and checksum of the write in progress.
@@ -270,7 +274,7 @@ class SnapshotReceiver:
     @property
     def complete(self) -> bool:
         """Whether all files are written."""
-        return self._progress.position == self.offer.size
+        return self._progress.position == self._size
 
     @property
     def position(self) -> int:

@@ -13,6 +13,7 @@ A connection has one snapshot at a time. The snapshot ends with the connection.
 
 import asyncio
 import logging
+from bisect import bisect_left
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, Protocol
 from zlib import crc32
@@ -74,8 +75,10 @@ class BackupSource:
 
         async def read() -> Reply:
             offer, files = await self._of(client)
-            if (known := dict(offer.files).get(name)) is None:
+            place = bisect_left(offer.files, (name, 0))  # They are sorted.
+            if place == len(offer.files) or offer.files[place][0] != name:
                 raise ReplyError("ERR", "the snapshot has no such file")
+            known = offer.files[place][1]
             if not (0 <= offset < known and 0 < size <= PART_BYTES_MAX):
                 raise ReplyError(
                     "ERR", f"a part must begin in the file, and have 1 to {PART_BYTES_MAX} bytes"

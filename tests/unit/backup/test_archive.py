@@ -126,3 +126,13 @@ def test_other_programs_can_unpack_and_check_it(tmp_path: Path) -> None:
     for line in (tmp_path / "SHA256SUMS").read_text().splitlines():
         digest, name = line.split("  ")
         assert hashlib.sha256((tmp_path / name).read_bytes()).hexdigest() == digest
+
+
+def test_a_backup_may_have_more_than_10_000_files() -> None:
+    files = [(f"{number:06}.blob", 1) for number in range(10_001)]
+    file, target = io.BytesIO(), Unpacked()
+    target.files = {name: [] for name, _ in files}
+    pack(file, msgspec.structs.replace(MANIFEST, files=files), lambda *_: b"x")
+    with opened(io.BytesIO(file.getvalue())) as backup:
+        backup.unpack(target)
+    assert target.complete == [name for name, _ in files]

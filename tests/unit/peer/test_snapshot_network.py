@@ -339,3 +339,15 @@ def test_a_node_without_the_secret_takes_part_only_while_it_is_optional(
         assert len(receiver.arrived) == optional
 
     run_with_nodes(whole)
+
+
+def test_a_snapshot_may_have_more_files_than_a_frame_can_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(nodes: Nodes) -> None:
+        network, receiver = await two(nodes, monkeypatch)
+        source = Source(1000)
+        source.files |= {f"{number:06}.blob": b"" for number in range(100_000)}
+        source.offer = Offer(1, 1, 3, 500, [(name, len(data)) for name, data in source.files.items()])
+        await network.send_snapshot(2, source.offer, source.read)
+        assert_arrived(receiver, source)
+
+    run_with_nodes(test)
