@@ -337,7 +337,8 @@ groups:
           summary: "The host of {{ $labels.instance }} puts it at risk ({{ $labels.cause }})"
           description: >-
             dns: lookups fail or are slow, so check the names and the name servers. memory: the node can be killed, so
-            raise the memory limit or lower node.memory_bytes.
+            raise the memory limit or lower node.memory_bytes. hard_links: backups and snapshots can fail, so move the
+            data directory to ext4 or XFS.
 
       - alert: RespraftFileDescriptorsLow
         expr: (process_open_fds and on (job, namespace, instance) respraft:up) / process_max_fds > 0.8

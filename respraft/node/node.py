@@ -50,7 +50,7 @@ from respraft.replica.conf_change import Action
 from respraft.replica.message import BusMessage
 from respraft.replica.state_machine import Effect, Machine
 from respraft.replica.status import ReplicaMessage, ReplicaStatus
-from respraft.storage.directory import DataDirectory
+from respraft.storage.directory import DataDirectory, lacks_hard_links
 from respraft.storage.interface import LogStore
 from respraft.storage.log import RocksLog, open_log
 from respraft.storage.log_head import adopt_log, start_log
@@ -158,6 +158,14 @@ class ConsensusNode(Generic[M]):
             self.replica = start_replica(config, self.log_store, self.machine)
             self._states.clean(number)
             self._opened = opened.pop_all()
+        self.lacks_hard_links: Final = lacks_hard_links(config.node.data_dir)
+        """Whether the file system of the data directory refuses them. Every checkpoint needs them."""
+        if self.lacks_hard_links:
+            _log.warning(
+                "the file system of %s has no hard links, so backups, snapshots for other nodes and long "
+                "commands can fail. Stop the node, and move the directory to ext4 or XFS",
+                config.node.data_dir,
+            )
 
     # -- Start and stop ------------------------------------------------------------------------------
 

@@ -18,11 +18,12 @@ Code that creates a directory also syncs its parent: RocksDB syncs the content o
 entry that names the directory.
 """
 
+import errno
 import fcntl
 import io
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -125,6 +126,25 @@ def dated_directory(parent: Path, prefix: str) -> Path:
     path.mkdir(mode=0o700)
     sync_directory(parent)
     return path
+
+
+def lacks_hard_links(path: Path) -> bool:
+    """Return whether the file system of a locked data directory refuses hard links."""
+    link = path / "lock.link"
+    try:
+        link.unlink(missing_ok=True)
+        link.hardlink_to(path / "lock")
+    except OSError as error:
+        return error.errno not in (errno.ENOSPC, errno.EDQUOT)
+    with suppress(OSError):
+        link.unlink()
+    return False
+
+
+def sync_file(path: Path) -> None:
+    """Make the content of a file survive a power failure. Raises OSError."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
 
 
 def sync_directory(path: Path) -> None:

@@ -53,7 +53,7 @@ from rocksdict import (
 from respraft.config.memory import files_to_compact
 from respraft.config.open_files import shares
 from respraft.storage.dead_rows import Sample, Survey
-from respraft.storage.directory import sync_directory
+from respraft.storage.directory import make_directory, sync_directory, sync_file
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
@@ -139,6 +139,8 @@ class RocksStateStore(StateStore):
             options.set_skip_stats_update_on_db_open(True)
             options.set_max_file_opening_threads(1)
         try:
+            if not read_only:
+                make_directory(path)
             self._database = open_database(path, options, AccessType.read_only(False) if read_only else None)
             if not read_only:  # rocksdict has no method for this option.
                 self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
@@ -306,6 +308,7 @@ class RocksStateStore(StateStore):
         if cleared:
             try:
                 shutil.move(path, self._ingested)
+                sync_file(self._ingested)  # From another file system, it was copied.
                 sync_directory(self._ingested.parent)
             except OSError as error:
                 raise StorageFailed(f"cannot move {path} to the state database: {error}") from error
@@ -316,8 +319,13 @@ class RocksStateStore(StateStore):
     def _ingest(self, path: Path) -> None:
         options = IngestExternalFileOptions()
         options.set_move_files(True)
+        with contextlib.suppress(Exception):
+            self._database.ingest_external_file([str(path)], options)
+            return
+        options.set_move_files(False)  # A move needs a hard link. RocksDB syncs its copy.
         try:
             self._database.ingest_external_file([str(path)], options)
+            path.unlink()
         except Exception as error:
             raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
 

@@ -10,12 +10,11 @@ it, and it is durable by then. A crash may leave other directories behind. The n
 but only if the current state is there: otherwise one of them may be the only copy of the data.
 """
 
-import os
 import shutil
 from pathlib import Path
 from typing import Final
 
-from respraft.storage.directory import make_directory, sync_directory
+from respraft.storage.directory import make_directory, sync_directory, sync_file
 
 WRONG_STATE: Final = "wrong-state"
 
@@ -66,11 +65,7 @@ class StateDirectories:
         """Make a state that has arrived durable. This can take long."""
         path = self.path(number)
         for file in sorted(path.iterdir()):
-            descriptor = os.open(file, os.O_RDONLY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            sync_file(file)
         sync_directory(path)
         sync_directory(self._states)
 

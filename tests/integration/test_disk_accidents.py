@@ -36,8 +36,11 @@ def tear(data: Path, lost_pages: tuple[int, ...]) -> None:
 
 def tool(cluster: Cluster, node_id: int, *words: str) -> str:
     """Run a command of `respraft` on the data of a node, and return what it says."""
-    config = cluster.nodes[node_id].directory / "respraft.toml"
-    command = [sys.executable, "-m", "respraft", *words, "--config", str(config)]
+    return said(*words, "--config", str(cluster.nodes[node_id].directory / "respraft.toml"))
+
+
+def said(*words: str) -> str:
+    command = [sys.executable, "-m", "respraft", *words]
     done = subprocess.run(command, cwd=REPOSITORY, input="", capture_output=True, text=True, check=False)
     return " ".join((done.stdout + done.stderr).split())
 
@@ -72,3 +75,25 @@ def test_a_node_of_the_library_starts_after_a_torn_write(tmp_path: Path) -> None
         with respraft.Node(Counter(), configuration) as node:
             assert node.write(b"1") == total
         tear(tmp_path / "data", (1,))
+
+
+@pytest.mark.requires_tool("gcc")
+def test_without_hard_links_a_node_keeps_its_data_and_warns(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    (tmp_path / "no_links.c").write_text(
+        "#include <errno.h>\nint link() { errno = EPERM; return -1; }\nint linkat() { return link(); }\n"
+    )
+    subprocess.run(["gcc", "-shared", "-fPIC", "-o", "no_links.so", "no_links.c"], cwd=tmp_path, check=True)
+    cluster = make_cluster(nodes=1).start()
+    with cluster.client(1) as client:
+        client.set("key", "kept")
+    assert cluster.stop(1) == 0
+    assert "hard link" not in cluster.log_text(1)
+
+    cluster.nodes[1].environment = {"LD_PRELOAD": str(tmp_path / "no_links.so")}
+    cluster.start()
+    with cluster.client(1) as client:
+        assert client.get("key") == b"kept"
+    assert "no hard links" in cluster.log_text(1)
+    assert "no hard links" in said("status", f"{LOOPBACK}:{cluster.nodes[1].client_port}")

@@ -21,6 +21,7 @@ from respraft.server.stats.link_findings import LinkFindings, Pair, named, pair_
 from respraft.server.stats.node_view import (
     CONNECTED,
     DNS,
+    HARD_LINKS,
     MEMORY,
     REFUSING,
     SILENT,
@@ -433,6 +434,11 @@ def _hosts(cluster: Cluster) -> Iterator[str]:
             yield (
                 f"Node {node.id} may use more memory than its container or host has, so it can be killed "
                 "under load. Raise the limit, or lower node.memory_bytes. A node needs at least 256 MiB."
+            )
+        if HARD_LINKS in node.host_problems:
+            yield (
+                f"The file system of node {node.id} has no hard links, so backups, snapshots and long "
+                "commands can fail. Stop the node, and move its data directory to ext4 or XFS."
             )
 
 

@@ -416,7 +416,7 @@ PEER_CONNECTED: Final = Gauge(
 HOST_PROBLEM: Final = Gauge(
     "respraft_host_problem",
     "1 while the host puts the node at risk. 'dns': lookups fail or are slow. 'memory': the memory limit is "
-    "less than node.memory_bytes.",
+    "less than node.memory_bytes. 'hard_links': the file system of the data directory has none.",
     ["cause"],
     registry=REGISTRY,
 )

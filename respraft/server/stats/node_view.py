@@ -23,8 +23,9 @@ on."""
 
 DNS: Final = "dns"
 MEMORY: Final = "memory"
-HOST_PROBLEMS: Final = (DNS, MEMORY)
-"""Lookups fail or are slow; the memory limit is less than the node may use."""
+HARD_LINKS: Final = "hard_links"
+HOST_PROBLEMS: Final = (DNS, MEMORY, HARD_LINKS)
+"""Lookups fail or are slow; the memory limit is less than the node may use; the disk has no hard links."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode
 from respraft.server.stats.errorstats import ErrorCounts
 from respraft.server.stats.events import EventLog
-from respraft.server.stats.node_view import DNS, MEMORY, NodeView
+from respraft.server.stats.node_view import DNS, HARD_LINKS, MEMORY, NodeView
 from respraft.server.stats.rates import Rates
 from respraft.server.stats.recent_refusal import RecentRefusal
 from respraft.server.stats.slowlog import SlowLog
@@ -94,7 +94,11 @@ class Stats:
         status = node_status(
             self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
         )
-        problems = ((DNS, RESOLVER.problems()), (MEMORY, shortage(self._node.config, self._host_bytes)))
+        problems = (
+            (DNS, RESOLVER.problems()),
+            (MEMORY, shortage(self._node.config, self._host_bytes)),
+            (HARD_LINKS, self._node.lacks_hard_links),
+        )
         return replace(
             status,
             host_problems=tuple(name for name, found in problems if found),
