@@ -47,6 +47,7 @@ from respraft.server.cluster.announce import Announcer
 from respraft.server.cluster.auto_join import AutoJoin
 from respraft.server.cluster.backup_schedule import BackupSchedule
 from respraft.server.cluster.founding import found_if_new
+from respraft.server.cluster.twins import refuse_twin, watch_for_twin
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime import supervision
 from respraft.server.runtime.bus import Topic
@@ -183,6 +184,7 @@ async def _run(
     waits: list[AutoJoin | Announcer] = []
     async with contextlib.AsyncExitStack() as undo:  # Also stops what was started before an error.
         undo.push_async_callback(node.stop)
+        await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
         server = await _start(node, undo, end, partial(_readiness, node.replica, waits), events)
         announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
@@ -201,12 +203,24 @@ async def _run(
             _in_background(join.rejoin(node, note, settings), undo)
         if others := noted(config.node.data_dir):
             _in_background(regroup(node, server.cluster, others), undo)
+        if config.cluster.join:
+            _in_background(_end_beside_twin(node, server.stats.run_id, end), undo)
         await stop.wait()
         _log.info("stopping")
         await node.hand_over()
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
-    return EXIT_OK if EXIT_OK in statuses else _AGAIN
+    return max(statuses)
+
+
+async def _end_beside_twin(
+    node: ConsensusNode[KeyspaceMachine], run_id: str, end: Callable[[int], None]
+) -> None:
+    try:
+        await watch_for_twin(node, run_id)
+    except StartRefused as error:
+        _log.critical("%s", error)
+        end(EXIT_WRONG)
 
 
 def _in_background(work: Coroutine[None, None, None], undo: contextlib.AsyncExitStack) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 import respraft
 from examples.counter import Counter
+from respraft.exit_codes import EXIT_WRONG
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.storage.log import open_log
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
@@ -97,3 +98,30 @@ def test_without_hard_links_a_node_keeps_its_data_and_warns(
         assert client.get("key") == b"kept"
     assert "no hard links" in cluster.log_text(1)
     assert "no hard links" in said("status", f"{LOOPBACK}:{cluster.nodes[1].client_port}")
+
+
+def test_a_copy_of_a_node_does_not_run_beside_it(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(nodes=0)
+    original = cluster.newcomer(1, cluster={"init": True})
+    cluster.wait_ready(1)
+    join = {"join": [f"{LOOPBACK}:{original.client_port}"]}
+    cluster.configure(1, cluster=join)  # It finds itself there, as in Kubernetes.
+    copy = cluster.newcomer(2)
+    cluster.kill(1, 2)
+    cluster.configure(2, cluster=join)
+    shutil.rmtree(copy.data)
+    shutil.copytree(original.data, copy.data)
+
+    cluster.start(1)
+    printed = len(cluster.log_text(2))
+    cluster.launch(2)
+    assert cluster.wait(2) == EXIT_WRONG
+    assert "is a copy" in cluster.log_text(2)[printed:]
+    assert "serves clients" not in cluster.log_text(2)[printed:]
+
+    cluster.kill(1)
+    cluster.start(2)  # Nobody answers, so nothing shows that it is a copy.
+    cluster.start(1)
+    assert cluster.wait(2) == EXIT_WRONG
+    with cluster.client(1) as client:
+        assert client.set("lock", 1, nx=True)
