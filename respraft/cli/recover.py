@@ -25,6 +25,7 @@ from respraft.replica.applier import META_CONFIGURATION
 from respraft.replica.state_machine import META_PREFIX
 from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
+from respraft.storage.rejoin import forget_rollback
 from respraft.storage.state_files import read_stopped
 
 
@@ -99,6 +100,7 @@ def recover(config: Config) -> str:
         term = max(log.hard_state().term, survivor.term) + 1
         entry = Entry(survivor.index + 1, term, survivor.time_ms, KIND_CONFIGURATION, after.encode())
         log.append(HardState(term=term, commit=log.hard_state().commit), [entry])
+        forget_rollback(config.node.data_dir)  # No leader is left from which it could regain anything.
     return (
         f"Node {survivor.node_id} is now the only member of cluster {survivor.cluster_id}.\n"
         "Next: start it with `respraft server` and the same settings, and look at the data. Then add nodes: "

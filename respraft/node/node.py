@@ -33,6 +33,7 @@ from respraft.node.housekeeping import Housekeeping
 from respraft.node.interface import BusReceiver, EffectReceiver, SystemClocks
 from respraft.node.log_writer import StoreWriter
 from respraft.node.replies import NodeClient, give
+from respraft.node.rollback_note import RollbackNote
 from respraft.node.snapshots import StateThread
 from respraft.node.startup import check_format, check_state, start_replica
 from respraft.node.status_log import StatusLog
@@ -40,7 +41,7 @@ from respraft.peer.codec import Codec, PeerProtocolError
 from respraft.peer.interface import Identity as PeerSelf
 from respraft.peer.interface import Introduction, Objection
 from respraft.peer.network import PeerNetwork
-from respraft.raft.message import NOBODY, NodeId
+from respraft.raft.message import NOBODY, HeartbeatRequest, NodeId
 from respraft.raft.ready import NotLeader, TransferRefused
 from respraft.raft.violations import Violation
 from respraft.replica.answer import Answer, Refusal
@@ -156,6 +157,7 @@ class ConsensusNode(Generic[M]):
             opened.callback(self._close_state)
             self.machine = machine(self._store)
             self.replica = start_replica(config, self.log_store, self.machine)
+            self._rollback_note = RollbackNote(config.node.data_dir, self.replica.membership)
             self._states.clean(number)
             self._opened = opened.pop_all()
         self.lacks_hard_links: Final = lacks_hard_links(config.node.data_dir)
@@ -342,6 +344,8 @@ class ConsensusNode(Generic[M]):
             self.driver.received(sender, incarnation, message)
         except Violation as violation:
             raise PeerProtocolError(f"node {sender} breaks the rules of Raft: {violation}") from violation
+        if type(message) is HeartbeatRequest:
+            self._rollback_note.update()
 
     def on_link_up(self, peer: Introduction) -> None:
         """See `Receiver`."""
@@ -360,9 +364,10 @@ class ConsensusNode(Generic[M]):
 
     def on_refused(self, peer: NodeId, objection: Objection) -> None:
         """See `Receiver`. Logs the reason if the whole cluster refuses this node."""
-        if objection.older_copy:
-            give_up_copy(self.config.node.data_dir, objection.text)
         self.driver.wake()
+        if objection.older_copy:
+            self.replica.membership.give_up_vote()
+            give_up_copy(self.config.node.data_dir, objection.text)
         self.replica.refused(peer, objection.text, removed=objection.removed)
         if self.replica.status().refused and time.monotonic() - self._refusal_logged_s > REFUSED_REPEAT_S:
             self._refusal_logged_s = time.monotonic()
@@ -536,6 +541,7 @@ class ConsensusNode(Generic[M]):
             self._announcer.log_changes(status, connected)
             self._keep_house(status, connected)
             self._follow_level()
+            self._rollback_note.update()
 
     def _follow_level(self) -> None:
         """Allow the formats on disk that the cluster's feature level has."""

@@ -73,8 +73,9 @@ Read the modules in this order: `message`, `ready`, `log`, `state`, `follower`, 
 * It does not transfer snapshots. It says which peer needs one, and takes one that has arrived.
 * It does not protect against members that lie. `violations.py` refuses messages that no correct node sends,
   but a voter that forges entries or votes can break the cluster.
-* It does not detect a disk that has lost confirmed entries. `replica/` refuses nodes whose disk is empty or
-  an older copy, where it can tell. Such a host must join again as a new member.
+* It detects a disk that has lost confirmed entries only while the leader to which they were confirmed leads
+  (`rollback.py`). `replica/` refuses nodes whose disk is empty or from before their last start, where it can
+  tell. Such a host must join again as a new member.
 * It allows one membership change at a time, and has no voters without data (witnesses) and no preferred
   leaders.
 

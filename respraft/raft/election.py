@@ -21,7 +21,7 @@ The other voters also write their votes before they answer.
 Raft paper: sections 5.2 and 5.4.1. Raft dissertation: sections 4.2.3 and 9.6.
 """
 
-from respraft.raft import leader
+from respraft.raft import leader, rollback
 from respraft.raft.message import (
     NOBODY,
     NodeId,
@@ -37,6 +37,7 @@ from respraft.raft.state import RaftState
 
 def tick(state: RaftState) -> None:
     """Do the regular work of a node that does not lead."""
+    rollback.tick(state)
     if state.bound_by_earlier_process:
         state.bind(0)  # The time is known now, so the earlier process's promise gets an end.
     if state.role is not Role.FOLLOWER and state.ticks >= state.ask_tick:
@@ -106,6 +107,7 @@ def on_pre_vote_request(state: RaftState, request: PreVoteRequest) -> None:
         and not state.has_live_leader()
         and not state.is_bound()
         and state.log.is_up_to_date(request.last_index, request.last_term)
+        and rollback.may_vote_for(state, request)
     )
     if granted and state.role is Role.FOLLOWER and state.ticks < state.short_timeouts_until_tick:
         state.draw_short_timeout()
@@ -127,7 +129,7 @@ def on_vote_request(state: RaftState, request: VoteRequest) -> None:
     """
     assert request.term == state.term, "`step` must deal with other terms first"
     free = state.vote == request.sender or (state.vote == NOBODY and state.leader == NOBODY)
-    free = free and (request.transfer or not state.is_bound())
+    free = free and (request.transfer or not state.is_bound()) and rollback.may_vote_for(state, request)
     granted = free and state.log.is_up_to_date(request.last_index, request.last_term)
     if not granted:
         state.send(request.sender, VoteResponse(state.node_id, state.term, False, state.clock.wall_ms))

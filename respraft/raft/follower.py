@@ -3,6 +3,7 @@
 Raft paper: figure 2 (AppendEntries), sections 5.3 and 5.4.
 """
 
+from respraft.raft import rollback
 from respraft.raft.message import (
     NOBODY,
     AppendRequest,
@@ -44,6 +45,7 @@ def on_append(state: RaftState, request: AppendRequest) -> None:
     # not have. They must be neither committed nor confirmed (Raft paper, figure 2).
     state.commit_to(min(request.commit_index, match_index))
     state.accept(match_index)
+    rollback.appended(state, request, match_index)
 
 
 def on_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
@@ -56,9 +58,13 @@ def on_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
     _hear_leader(state, request.sender)
     state.clock.follow(request.time_ms)
     state.bind(request.promise_ms)
-    # The leader names only entries that this node has confirmed to it, so the logs agree up to there.
-    state.commit_to(request.commit_index)
-    echo = HeartbeatResponse(state.node_id, state.term, request.round, state.clock.wall_ms)
+    lost_index = 0
+    if state.rollback is None:
+        # The leader names only entries that this node has confirmed to it, so the logs agree up to there.
+        state.commit_to(request.commit_index)
+    elif request.commit_index > state.commit_index:
+        lost_index = request.commit_index
+    echo = HeartbeatResponse(state.node_id, state.term, request.round, state.clock.wall_ms, lost_index)
     if request.promise_ms > state.durable_promise_ms:
         state.send_durable(request.sender, echo)
     else:

@@ -134,6 +134,8 @@ def on_heartbeat_response(state: RaftState, response: HeartbeatResponse) -> None
     if peer is None:
         return
     peer.heard(state.ticks)
+    if 0 < response.lost_index <= peer.match_index:
+        peer.forget_match(state.log.last_index + 1)
     peer.answered_heartbeat(state.ticks, state.heartbeat_ticks)
     if response.sender in state.quorum.voters:
         state.clock.hear_echo(response.sender, response.wall_ms, response.round)

@@ -189,13 +189,16 @@ class HeartbeatRequest(msgspec.Struct, tag=7, array_like=True, frozen=True):
     promise_ms: PromiseMs = 0  # 0: the leader uses no lease.
 
 
-class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True):
+class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omit_defaults=True):
     """Follower to leader: echoes the round of a heartbeat. `wall_ms` is the follower's wall clock."""
 
     sender: NodeId
     term: Term
     round: Count
     wall_ms: TimeMs
+    # The heartbeat has named this entry, which the follower has lost (`rollback.py`). Releases before 0.4.0
+    # ignore it.
+    lost_index: Index = 0
 
 
 class ReadIndexRequest(msgspec.Struct, tag=9, array_like=True, frozen=True):

@@ -14,7 +14,7 @@ contract. The process must then stop, because its state cannot be trusted.
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 
-from respraft.raft import election, follower, leader, membership, transfer, violations
+from respraft.raft import election, follower, leader, membership, rollback, transfer, violations
 from respraft.raft.configuration import ChangeId, Configuration, Member
 from respraft.raft.message import (
     KIND_CONFIGURATION,
@@ -89,6 +89,8 @@ class RaftNode(RaftState):
             Violation: No correct peer sends this now. Nothing has changed. End the link.
         """
         violations.check(self, message)
+        if isinstance(message, HeartbeatRequest):
+            rollback.look_for_proof(self, message)
         if message.term != self.term and not _is_hypothetical(message):
             if message.term < self.term:
                 self._answer_older_term(message)

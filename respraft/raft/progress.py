@@ -178,6 +178,12 @@ class Progress:
         self.inflight.clear()
         self.inflight_bytes = 0
 
+    def forget_match(self, next_index: Index) -> None:
+        """Note that the peer has lost entries that it had confirmed. Probe it from `next_index` backwards."""
+        self.match_index = self.sent_commit = 0
+        if not self.snapshot:
+            self.probe(next_index)
+
     def await_snapshot(self) -> None:
         """Note that the log no longer has the entries that the peer needs. Send it none until `probe()`."""
         self.probe(self.next_index)

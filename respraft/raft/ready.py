@@ -63,6 +63,14 @@ class HardState(msgspec.Struct, array_like=True, frozen=True):
     promise_ms: int = 0  # For leases: how long this node elects nobody after a start (`raft/lease.py`).
 
 
+class Rollback(msgspec.Struct, frozen=True):
+    """The proof that this node has lost entries which it had confirmed (`rollback.py`)."""
+
+    leader: NodeId  # Whose heartbeat has proved it.
+    term: Term  # The term of that heartbeat.
+    index: Index  # The entry that it named.
+
+
 class LogWrite(msgspec.Struct, frozen=True):
     """One synced write. It is atomic: after a crash, all of it is there or nothing."""
 

@@ -44,7 +44,7 @@ from respraft.raft.message import (
 from respraft.raft.progress import Progress
 from respraft.raft.quorum import ConfigurationHistory, Quorum
 from respraft.raft.read_index import ReadIndex
-from respraft.raft.ready import HardState, LogWrite, Role
+from respraft.raft.ready import HardState, LogWrite, Role, Rollback
 
 SHORT_TIMEOUT_TICKS: Final = 5
 """50 ms. When the leader's process has ended, a follower waits at most this long before it campaigns, and at
@@ -95,6 +95,8 @@ class RaftState:
             self._note_configuration(entry)
         self.configurations.commit_to(log.commit_index)
         self.retired = False  # The other members have said that this node was removed.
+        self.rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
+        self.regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
 
         self.role = Role.FOLLOWER
         self.term: Term = hard_state.term
@@ -180,7 +182,7 @@ class RaftState:
         If it did not campaign, there might never be a leader (Raft dissertation, section 4.2.2 and figure
         4.6). Its own vote counts only if the newest configuration gives it one.
         """
-        if self.retired or self.abstains:
+        if self.retired or self.abstains or self.rollback is not None:
             return False
         return any(known.is_voter(self.node_id) for known in self.configurations.known())
 

@@ -94,15 +94,6 @@ def _check_append_response(state: RaftState, response: AppendResponse) -> None:
         )
 
 
-def _check_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
-    _check_leader(state, request)
-    # A leader names only entries that this node has confirmed to it.
-    if request.commit_index > state.last_index:
-        raise Violation(
-            f"the heartbeat commits entry {request.commit_index}, but the log ends at {state.last_index}"
-        )
-
-
 def _check_heartbeat_response(state: RaftState, response: HeartbeatResponse) -> None:
     if response.sender in state.peers and response.term == state.term and response.round > state.reads.round:
         raise Violation(
@@ -118,7 +109,7 @@ def _check_vote(_state: RaftState, response: VoteResponse) -> None:
 _CHECKS: Final[dict[type, Callable[[RaftState, Any], None]]] = {
     AppendRequest: _check_append,
     AppendResponse: _check_append_response,
-    HeartbeatRequest: _check_heartbeat,
+    HeartbeatRequest: _check_leader,
     HeartbeatResponse: _check_heartbeat_response,
     TimeoutNow: _check_leader,
     VoteResponse: _check_vote,

@@ -26,6 +26,7 @@ from typing import Final
 from respraft.config import Config
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import (
+    COUNT_MAX,
     NOBODY,
     AppendRequest,
     HeartbeatRequest,
@@ -37,7 +38,7 @@ from respraft.raft.message import (
     VoteRequest,
 )
 from respraft.raft.node import RaftNode
-from respraft.raft.ready import Role
+from respraft.raft.ready import Role, Rollback
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.bootstrap import Bootstrap, Objection, PeerIdentity, check_peer
 from respraft.replica.command_group import Client
@@ -155,6 +156,24 @@ class Membership:
     def invited(self) -> tuple[NodeId, ...]:
         """Return the nodes that this leader tries to reach in order to add them."""
         return tuple(sorted(self._reconfigurator.invited))
+
+    @property
+    def rollback(self) -> Rollback | None:
+        """The proof that this node has lost entries, until it has regained them (`raft/rollback.py`)."""
+        return self._core.rollback
+
+    @rollback.setter
+    def rollback(self, rollback: Rollback) -> None:
+        self._core.rollback, self._core.regained_index = rollback, 0
+
+    def give_up_vote(self) -> None:
+        """Never vote or lead again: a peer has refused this node as an older copy (`rollback_check.py`).
+
+        Peers whose logs are behind may still accept it.
+        """
+        self.rollback = Rollback(NOBODY, COUNT_MAX, COUNT_MAX)
+        if self._core.role is not Role.FOLLOWER:
+            self._core.become_follower(self._core.term, NOBODY)
 
     def adopt(self, node_id: NodeId) -> None:
         """Take an id, which may replace an earlier one while this node is not a member."""

@@ -10,7 +10,8 @@ process whose start counter is not higher runs on an older copy.
 
 Some older copies are not found:
 
-* The copy was made during the node's last life. The next start counter is new.
+* The copy was made during the node's last life. The next start counter is new. The leader's heartbeats may
+  prove it (`raft/rollback.py`).
 * The peers that answer the node do not know its newest life, because their logs are behind.
 * The node was started several times on the copy before a peer answered. Its start counter may then be higher
   than all known ones. A node that was refused once does not start again (`storage/rejoin.py`).

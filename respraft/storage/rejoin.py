@@ -7,6 +7,7 @@ the next start:
     DIR/set-aside-TIME/        the moved log, mark and states; respraft never reads them again
 
     DIR/older-copy             exists if peers have refused this directory as an older copy of the node's data
+    DIR/rolled-back            exists while the node regains lost entries (`node/rollback_note.py`)
     DIR/removed                exists if the next start has to set the data of a removed node aside
 
 A crash may interrupt these steps. Then `respraft repair --rejoin` must run again; a start before that is
@@ -28,6 +29,8 @@ NOTE: Final = "rejoin.json"
 
 _OLDER_COPY: Final = "older-copy"
 
+ROLLED_BACK: Final = "rolled-back"
+
 _REMOVED: Final = "removed"
 
 _DATA: Final = (
@@ -37,6 +40,7 @@ _DATA: Final = (
     CHECKPOINTS,
     WORKERS,
     _OLDER_COPY,
+    ROLLED_BACK,
     "raft",
     "log.mark",
     "log.mark.new",
@@ -83,6 +87,12 @@ def check_copy(data_dir: Path) -> None:
             "since. The other nodes have refused it. Run `respraft repair --rejoin --config FILE` (or with "
             "the node's flags): the node then comes back under a new id"
         )
+
+
+def forget_rollback(data_dir: Path) -> None:
+    """Let the next start of the node vote. Raises OSError."""
+    (data_dir / ROLLED_BACK).unlink(missing_ok=True)
+    sync_directory(data_dir)
 
 
 def set_aside(data_dir: Path) -> Path | None:

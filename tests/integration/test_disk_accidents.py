@@ -1,5 +1,6 @@
 """Real nodes on what is left after a power failure, a deleted log, a rollback or a cloned volume."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from respraft.exit_codes import EXIT_WRONG
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.storage.log import open_log
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
+from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.unit.storage.test_damage import wal, write_mark
 from tests.unit.storage.test_log_tail import PAGE, noise, overwrite
@@ -125,3 +127,29 @@ def test_a_copy_of_a_node_does_not_run_beside_it(make_cluster: ClusterFactory) -
     assert cluster.wait(2) == EXIT_WRONG
     with cluster.client(1) as client:
         assert client.set("lock", 1, nx=True)
+
+
+def test_a_node_that_is_set_back_to_a_snapshot_of_its_disk_heals(make_cluster: ClusterFactory) -> None:
+    cluster = make_cluster(settings={"raft": {"election_timeout_ms": 2000}}).start()
+    leader, (victim, behind) = cluster.leader(), cluster.followers()
+    data = cluster.nodes[victim].data
+    cluster.pause(victim)
+    os.waitid(os.P_PID, cluster.pid(victim), os.WSTOPPED)
+    copy = shutil.copytree(data, data.with_name("snapshot"))
+    cluster.resume(victim)
+    with cluster.client(victim) as client:
+        assert [client.incr("counter") for _ in range(10)][-1] == 10
+    cluster.kill(victim)
+    shutil.rmtree(data)
+    copy.rename(data)
+
+    cluster.start(victim)
+    with cluster.client(victim) as client:
+        assert client.get("counter") == b"10"
+    eventually(lambda: "votes again" in cluster.log_text(victim))
+    assert "is an older copy" in cluster.log_text(victim)
+    cluster.kill(leader)
+    with cluster.client(behind) as client:
+        cluster.leader(among=[victim, behind])
+        assert client.incr("counter") == 11
+    assert not (data / "rolled-back").exists()

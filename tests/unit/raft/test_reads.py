@@ -199,7 +199,7 @@ def test_an_echo_from_an_earlier_leadership_does_not_count() -> None:
     leader = cluster.elect(1)
     ask(leader, "lost")
     echoes = cluster.take(HeartbeatRequest)
-    leader.receive(HeartbeatRequest(3, 5, 1, 1, 0))
+    leader.receive(HeartbeatRequest(3, 5, 0, 1, 0))
     cluster.settle()
     for host in (cluster[2], cluster[3]):
         host.node.leader = 0

@@ -431,7 +431,7 @@ def test_of_an_append_below_the_commit_index_only_the_later_entries_count() -> N
 
 def test_a_heartbeat_commits_only_up_to_its_commit_index() -> None:
     cluster = Cluster(3, terms=[1, 1, 1])
-    cluster[2].receive(HeartbeatRequest(1, 2, 2, 7, 0))
+    cluster[2].receive(HeartbeatRequest(1, 1, 2, 7, 0))
     assert cluster[2].node.commit_index == 2
     (echo,) = cluster.take(HeartbeatResponse)
     assert isinstance(echo.message, HeartbeatResponse) and echo.message.round == 7

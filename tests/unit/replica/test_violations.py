@@ -100,13 +100,6 @@ def append(leader: Node, *entries: Entry) -> AppendRequest:
     return AppendRequest(leader.id, core.term, last, core.log.term(last), core.commit_index, list(entries))
 
 
-def test_a_commit_index_after_the_end_of_the_log_is_refused() -> None:
-    follower, leader = follower_and_leader()
-    heartbeat = HeartbeatRequest(leader.id, leader.core.term, follower.core.last_index + 1, 1, WALL_MS)
-    with pytest.raises(Violation, match="the log ends at"):
-        follower.replica.receive(leader.id, leader.incarnation, heartbeat)
-
-
 def test_a_term_near_the_highest_number_is_refused() -> None:
     follower, leader = follower_and_leader()
     term = follower.core.term

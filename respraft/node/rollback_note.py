@@ -1,0 +1,66 @@
+"""Keeps a proven rollback of the disk (`raft/rollback.py`) in a file, and tells the operator of it."""
+
+import logging
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from respraft.raft.ready import Rollback
+from respraft.replica.membership import Membership
+from respraft.storage.directory import new_file
+from respraft.storage.interface import StartRefused
+from respraft.storage.rejoin import ROLLED_BACK, forget_rollback
+
+_log: Final = logging.getLogger("respraft.node")
+
+
+class RollbackNote:
+    """The file `rolled-back` in the data directory. It exists while the node has no vote."""
+
+    def __init__(self, data_dir: Path, membership: Membership) -> None:
+        """Tell the core of a rollback that an earlier process has noted. Raises StartRefused and OSError."""
+        self._path = data_dir / ROLLED_BACK
+        self._membership = membership
+        self._written: Rollback | None = None
+        if not self._path.exists():
+            return
+        try:
+            self._written = membership.rollback = msgspec.json.decode(self._path.read_bytes(), type=Rollback)
+        except msgspec.DecodeError as error:
+            raise StartRefused(
+                f"{self._path} is damaged: {error}. It says that this node has lost log entries. Run "
+                "`respraft repair --rejoin --even-if-whole --config FILE` (or with the node's flags)"
+            ) from error
+        self._announce(self._written)
+
+    def update(self) -> None:
+        """Write or remove the file if the core's knowledge has changed."""
+        before, now = self._written, self._membership.rollback
+        if now is before:
+            return
+        self._written = now
+        if now is None:
+            _log.info("this node has regained the entries that it had lost, and votes again")
+        elif not now.leader:
+            return  # Peers have refused the directory, which has a note of its own.
+        elif before is None:
+            self._announce(now)
+        try:
+            if now is None:
+                forget_rollback(self._path.parent)
+            else:
+                with new_file(self._path) as file:
+                    file.write(msgspec.json.encode(now))
+        except OSError as error:
+            _log.error("cannot update %s: %s. Check the disk before you restart this node", self._path, error)
+
+    def _announce(self, lost: Rollback) -> None:
+        _log.error(
+            "%s is an older copy: this node has confirmed entry %d to node %d, and has lost it. Its disk was "
+            "set back to a snapshot, or has lost synced writes. The node does not vote until it has caught "
+            "up, which it does by itself. If the leader runs a release before 0.4.0, restart the leader",
+            self._path.parent,
+            lost.index,
+            lost.leader,
+        )
