@@ -162,12 +162,6 @@ class ConsensusNode(Generic[M]):
             self._opened = opened.pop_all()
         self.lacks_hard_links: Final = lacks_hard_links(config.node.data_dir)
         """Whether the file system of the data directory refuses them. Every checkpoint needs them."""
-        if self.lacks_hard_links:
-            _log.warning(
-                "the file system of %s has no hard links, so backups, snapshots for other nodes and long "
-                "commands can fail. Stop the node, and move the directory to ext4 or XFS",
-                config.node.data_dir,
-            )
 
     # -- Start and stop ------------------------------------------------------------------------------
 
@@ -204,6 +198,12 @@ class ConsensusNode(Generic[M]):
 
     def start(self) -> None:
         """Begin to handle input and to connect to the peers. Call it after `listen`."""
+        if self.lacks_hard_links:
+            _log.warning(
+                "the file system of %s has no hard links, so backups, snapshots for other nodes and long "
+                "commands can fail. Stop the node, and move the directory to ext4 or XFS",
+                self.config.node.data_dir,
+            )
         self.driver.start()
         self._probes.start()
         self._watching = self._loop.create_task(self._watch())
