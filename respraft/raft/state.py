@@ -69,6 +69,10 @@ class RaftState:
     stalled: frozenset[NodeId] = frozenset()  # No transfer to these nodes begins.
     avoided: frozenset[NodeId] = frozenset()  # They are the last choice for a transfer.
 
+    # A disk that was set back (`rollback.py`).
+    rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
+    regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
+
     def __init__(
         self,
         *,
@@ -95,8 +99,6 @@ class RaftState:
             self._note_configuration(entry)
         self.configurations.commit_to(log.commit_index)
         self.retired = False  # The other members have said that this node was removed.
-        self.rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
-        self.regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
 
         self.role = Role.FOLLOWER
         self.term: Term = hard_state.term

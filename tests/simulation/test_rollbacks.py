@@ -97,7 +97,12 @@ class Rollbacks(Simulation):
 
 @pytest.mark.slow
 def test_nodes_that_are_set_back_heal() -> None:
-    runs = [Rollbacks(seed) for seed in range(8)]
-    for result in [run.run() for run in runs]:
-        assert result.passed, f"seed {result.seed}: {result.failure or result.undecided}"
-    assert any(run.proofs for run in runs), "no heartbeat has proved a rollback"
+    proofs = 0
+    for seed in range(30):
+        run = Rollbacks(seed)
+        result = run.run()
+        assert result.passed, f"seed {seed}: {result.failure or result.undecided}"
+        proofs += len(run.proofs)
+        if proofs >= 3:
+            return
+    pytest.fail("too few heartbeats have proved a rollback")
