@@ -165,6 +165,9 @@ class Compat(_Level3):
 
         self.records_dropped_once: Final = level >= 4
         """A long write that is dropped stores its error as the reply of its RAFT.ONCE number."""
+        self.charges_lua_operands: Final = level >= 4
+        """A script pays for each step whose time grows with its operands (`lua/sandbox/limits.lua`). Errors
+        name its local variables as in Redis."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

@@ -79,7 +79,7 @@ def eval_(ctx: CallingContext, args: Args) -> Reply:
     text = args[1]
     scripting = ctx.executor.scripting
     name = _spend_if_new(ctx, text)
-    scripting.interpreter.compile(text)
+    scripting.compile(text)
     if ctx.is_write:
         ctx.keyspace.scripts.note(name, text, ctx.revision, counts=ctx.compat.redis_7_4)
     elif ctx.keyspace.scripts.get(name) is None:
@@ -114,7 +114,7 @@ def load(ctx: CallingContext, args: Args) -> Reply:
     """Store a script on all nodes, also across restarts. Return its SHA-1."""
     text = args[2]
     spend_on_code(ctx, text)
-    ctx.executor.scripting.interpreter.compile(text)
+    ctx.executor.scripting.compile(text)
     name = _name_of(text)
     if not ctx.keyspace.scripts.load(name, text, ctx.revision):
         raise ReplyError("ERR", "the scripts of SCRIPT LOAD take too much space. SCRIPT FLUSH deletes them")

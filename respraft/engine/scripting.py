@@ -47,6 +47,7 @@ from respraft.lua.interpreter import (
     WORKER_LIMITS,
     Interpreter,
     NeedsSeed,
+    Script,
     too_much_memory,
     too_much_work,
 )
@@ -181,13 +182,13 @@ class Scripting:
 
     @property
     def interpreter(self) -> Interpreter:
+        """Return the interpreter for the present command. Its feature level also decides how it compiles."""
         if self._ctx.budget.is_unlimited:
-            if self._unlimited is None:
-                self._unlimited = Interpreter(WORKER_LIMITS)
-            return self._unlimited
-        if self._interpreter is None:
-            self._interpreter = Interpreter(self.limits)
-        return self._interpreter
+            interpreter = self._unlimited = self._unlimited or Interpreter(WORKER_LIMITS)
+        else:
+            interpreter = self._interpreter = self._interpreter or Interpreter(self.limits)
+        interpreter.compat = self._ctx.compat
+        return interpreter
 
     def take_over(self, other: "Scripting") -> None:
         """Go on with the Lua state of an earlier keyspace, and with what it has learned about scripts."""
@@ -292,18 +293,24 @@ class Scripting:
         """End a client's command that will run again."""
         self.writes_checksum = self._checksum_before
 
+    def compile(self, text: bytes) -> Script:
+        """Compile a script. Raise its mistake as a ReplyError."""
+        try:
+            return self.interpreter.compile(text)
+        except ReplyError as error:
+            raise self._failure(error) from None
+
     def run(self, args: Args, text: bytes, *, must_read: bool = False) -> Reply:
         """Run the script of EVAL or EVALSHA. `must_read`: the client has said that it only reads."""
         keys = number_of_keys(args)
         if len(text) > LONG_CODE_BYTES:
             spend_on_code(self._ctx, text)
-        interpreter = self.interpreter
-        script = interpreter.compile(text)
+        script = self.compile(text)
         if must_read and not script.read_only and text.startswith(b"#!") and self._ctx.compat.redis_7_4:
             raise may_write_error()
         self._begin(read_only=must_read or script.read_only)
         try:
-            return interpreter.run(script, args[3:], keys, self, self._seed())
+            return self.interpreter.run(script, args[3:], keys, self, self._seed())
         except (ReplyError, _Exhausted) as error:
             raise self._failure(error) from None
         except (NeedsLogEntry, NeedsSeed):
@@ -344,7 +351,6 @@ class Scripting:
         ctx, interpreter = self._ctx, self.interpreter
         interpreter.work_left = ctx.budget.begin_script()
         interpreter.work_max = LOAD_UNITS_MAX if is_load else WORKER_LIMITS.work
-        interpreter.compat = ctx.compat
         ctx.in_script = True
         self._start = _Start(ctx, self.writes_checksum)
         self._scripts_begun += 1

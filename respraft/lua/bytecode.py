@@ -8,6 +8,9 @@ A tail call removes its caller from the stack. Errors then lack the line of the 
 problem, because its functions are C functions, which never replace their caller. Therefore tail calls of
 library functions become plain calls.
 
+With `Compat.charges_lua_operands`, three more functions come in. One tells whether an operand of `..` is a
+string or a number, one sees each store of nil, and one takes a fixed price.
+
 With stand-ins (`lua/sandbox/stand_ins.lua`), the function also sees each `t[k]`, and each store.
 
 The format is that of `string.dump` in Lua 5.1 (ldump.c, lopcodes.h). Lua checks the result when it loads it.
@@ -25,6 +28,7 @@ _SIZE: Final = Struct("=Q")
 _SIZES: Final = Struct("=4B")
 _CONSTANT_BYTES: Final = {0: 0, 1: 1, 3: 8}
 """The sizes of nil, a boolean and a number. A string (4) has its length in front."""
+_NIL: Final = 0
 _DOUBLE: Final = 3
 _STRING: Final = 4
 _double: Final = Struct("=d")
@@ -32,7 +36,7 @@ _double: Final = Struct("=d")
 _MOVE, _GETUPVAL, _GETGLOBAL, _GETTABLE, _SELF = 0, 4, 5, 6, 11
 _LOADK, _LOADBOOL, _LOADNIL, _SETTABLE, _CONCAT, _JMP, _LT, _LE = 1, 2, 3, 9, 21, 22, 24, 25
 _CALL, _TAILCALL, _FORLOOP, _FORPREP, _SETLIST, _CLOSURE, _VARARG = 28, 29, 31, 32, 34, 36, 37
-_TEST: Final = 26
+_TEST, _RETURN = 26, 30
 _NUMBER: Final = -1
 _JUMPS: Final = frozenset({_JMP, _FORLOOP, _FORPREP})
 _CHARGED: Final = frozenset({_SETTABLE, _CONCAT, _LT, _LE, _VARARG})
@@ -45,7 +49,18 @@ _CONSTANT: Final = 256
 """Operands from here on are constants, not registers."""
 
 _CHARGE: Final = _SIZE.pack(7) + b"charge\0"
-"""The name of the added upvalue."""
+"""The name of each added upvalue."""
+
+_IS_TEXT, _REMOVES, _PAYS = 1, 2, 3
+"""How far these upvalues are behind the function that charges."""
+
+_SHORT_CONSTANT_BYTES: Final = 32
+"""A comparison with a string constant is free if the constant takes at most so much room in the chunk."""
+
+_FREE_RESULTS: Final = 2
+_RESULT_UNITS: Final = 32
+"""`return a, b, c, f()` makes a list of values longer, and recursion can take it far beyond the limit of
+`unpack`. So a function with more values in front of such a call pays this for each."""
 
 _REGISTERS_MAX: Final = 250
 _UPVALUES_MAX: Final = 255
@@ -78,23 +93,28 @@ class _Function:
     """Their names. Lua relies on these when it makes an error."""
     odd: frozenset[int]
     """Constants that are no usual keys of a table."""
-    charges: bool = False
-    """Whether it needs the function that charges."""
+    long: frozenset[int]
+    """Constants that are long strings."""
+    nils: frozenset[int]
+    """Constants that are nil."""
+    added_upvalues: int = 0
+    """It needs none if neither it nor an inner function has anything to charge."""
 
 
-def limit_instructions(chunk: bytes, *, stand_ins: bool = False) -> bytes:
-    """Change a compiled script. Its main function has one upvalue then: the function that charges.
+def limit_instructions(chunk: bytes, *, stand_ins: bool = False, operands: bool = False) -> bytes:
+    """Change a compiled script. The first upvalue of its main function is then the function that charges.
 
     The function is called with one string that was made, or with two values that will be compared. With true
-    it returns another function, which is called with all values of `...`.
+    it returns another function, which is called with all values of `...`. `operands` is the switch
+    `charges_lua_operands`.
 
     Raises:
         TooComplex: a function of the script is too large to be changed.
     """
     main, _ = _parse(chunk, _HEADER_BYTES)
-    _change(main, is_main=True, stand_ins=stand_ins)
-    if not main.charges:
-        _add_upvalue(main)
+    _change(main, is_main=True, stand_ins=stand_ins, operands=operands)
+    if not main.added_upvalues:
+        _add_upvalues(main, operands=operands)
     return chunk[:_HEADER_BYTES] + _encode(main)
 
 
@@ -113,9 +133,9 @@ def _strip(function: _Function) -> None:
         _strip(inner)
 
 
-def _change(function: _Function, *, is_main: bool, stand_ins: bool) -> None:
+def _change(function: _Function, *, is_main: bool, stand_ins: bool, operands: bool) -> None:
     for inner in function.functions:
-        _change(inner, is_main=False, stand_ins=stand_ins)
+        _change(inner, is_main=False, stand_ins=stand_ins, operands=operands)
     code = function.code
     operations = _operations(code)
     if operations.count(_LOADNIL) > _NILS_MAX:
@@ -127,11 +147,27 @@ def _change(function: _Function, *, is_main: bool, stand_ins: bool) -> None:
             if operation == _TAILCALL and (is_main or _calls_library(code, place)):
                 code[place] += _CALL - _TAILCALL
     charged = _CHARGED_WITH_STAND_INS if stand_ins else _CHARGED
-    function.charges = not charged.isdisjoint(operations) or any(
-        inner.charges for inner in function.functions
-    )
-    if function.charges:
-        _insert_charges(function, operations, stand_ins=stand_ins)
+    price = _price_of_results(code, operations) if operands else 0
+    is_needed_inside = any(inner.added_upvalues for inner in function.functions)
+    if price or is_needed_inside or not charged.isdisjoint(operations):
+        _insert_charges(function, operations, price, stand_ins=stand_ins, operands=operands)
+
+
+def _price_of_results(code: list[int], operations: list[int]) -> int:
+    """Return what each call of a function pays for the values that it returns in front of a list."""
+    most = 0
+    for place, operation in enumerate(operations):
+        if operation == _RETURN and not code[place] >> 23:
+            most = max(most, (code[place - 1] >> 6 & 255) - (code[place] >> 6 & 255))
+    return most * _RESULT_UNITS if most > _FREE_RESULTS else 0
+
+
+def _pay(function: _Function, units: int, register: int, upvalue: int) -> list[int]:
+    """Add a constant to a function. Return a call that charges so many units."""
+    (index,) = _INT.unpack_from(function.constants)
+    added = bytes([_DOUBLE]) + _double.pack(units)
+    function.constants = _INT.pack(index + 1) + function.constants[_INT.size :] + added
+    return _call(upvalue + _PAYS, register, (_CONSTANT + index,), results=0)
 
 
 def _operations(code: list[int]) -> list[int]:
@@ -144,9 +180,10 @@ def _operations(code: list[int]) -> list[int]:
     return operations
 
 
-def _add_upvalue(function: _Function) -> None:
-    function.sizes[0] += 1
-    function.upvalues.append(_CHARGE)
+def _add_upvalues(function: _Function, *, operands: bool) -> None:
+    function.added_upvalues = 1 + _PAYS if operands else 1
+    function.sizes[0] += function.added_upvalues
+    function.upvalues += [_CHARGE] * function.added_upvalues
 
 
 def _calls_library(code: list[int], place: int) -> bool:
@@ -157,18 +194,22 @@ def _calls_library(code: list[int], place: int) -> bool:
     return False
 
 
-def _insert_charges(function: _Function, operations: list[int], *, stand_ins: bool) -> None:
+def _insert_charges(
+    function: _Function, operations: list[int], price: int, *, stand_ins: bool, operands: bool
+) -> None:
     """Insert calls, and correct the jumps over them."""
     upvalue, _, _, register = function.sizes
     if upvalue >= _UPVALUES_MAX or register + _ADDED_REGISTERS > _REGISTERS_MAX:
         raise TooComplex
-    _add_upvalue(function)
+    _add_upvalues(function, operands=operands)
     function.sizes[3] += _ADDED_REGISTERS
     code, lines = function.code, function.lines
-    changed: list[int] = []
+    changed = _pay(function, price, register, upvalue) if price else []
     changed_lines: list[int] = []
     starts: list[int] = []
     upvalues_end = 0
+    unknown = _unknown_operands(code, operations) if operands and _CONCAT in operations else {}
+    long = function.long if operands else frozenset()
     for place, instruction in enumerate(code):
         starts.append(len(changed))
         before: list[int] = []
@@ -178,15 +219,19 @@ def _insert_charges(function: _Function, operations: list[int], *, stand_ins: bo
             pass  # Says where an upvalue comes from. It is not executed.
         elif operation == _CLOSURE:
             inner = function.functions[instruction >> 14]
-            upvalues_end = place + 1 + inner.sizes[0] - inner.charges
+            upvalues_end = place + 1 + inner.sizes[0] - inner.added_upvalues
         elif stand_ins and operation in (_GETTABLE, _SETTABLE):
             *before, instruction = _use_stand_in(instruction, register, upvalue)  # noqa: PLW2901
         elif operation in _CHARGED:
-            before, after = _charge(code, place, register, upvalue, function.odd)
+            before, after = _charge(code, place, register, upvalue, function.odd, long)
+        if unknown.get(place):
+            before, pieces = _join_in_pieces(instruction, unknown[place], register, upvalue)
+            after = pieces + after
+        elif operands and operation == _SETTABLE:
+            before = _note_removal(code[place], register, upvalue, function.nils) + before
         if upvalues_end and place == upvalues_end - 1:
             upvalues_end = 0
-            if inner.charges:
-                after = [_encode_abc(_GETUPVAL, 0, upvalue)]
+            after = [_encode_abc(_GETUPVAL, 0, upvalue + added) for added in range(inner.added_upvalues)]
         changed += before
         changed.append(instruction)
         changed += after
@@ -195,7 +240,7 @@ def _insert_charges(function: _Function, operations: list[int], *, stand_ins: bo
         if operation in _JUMPS:
             _correct_jump(code[place], place, starts, changed)
     function.code, function.lines = changed, changed_lines
-    if stand_ins:  # Otherwise the names in errors must stay as they are: scripts can store them.
+    if stand_ins or operands:  # Otherwise the names in errors must stay as they are: scripts can store them.
         function.variables = _move_variables(function.variables, [*starts, len(changed)])
 
 
@@ -221,7 +266,7 @@ def _correct_jump(instruction: int, place: int, starts: list[int], changed: list
 
 
 def _charge(
-    code: list[int], place: int, register: int, upvalue: int, odd: frozenset[int]
+    code: list[int], place: int, register: int, upvalue: int, odd: frozenset[int], long: frozenset[int]
 ) -> tuple[list[int], list[int]]:
     """Return the instructions to insert before and behind one."""
     instruction = code[place]
@@ -229,7 +274,7 @@ def _charge(
     function = _encode_abc(_GETUPVAL, register, upvalue)
     if operation == _CONCAT:
         # The result is charged for: one string is not larger than the memory limit.
-        return [], [function, _encode_abc(_MOVE, register + 1, a), _encode_abc(_CALL, register, 2, 1)]
+        return [], _call(upvalue, register, (a,), results=0)
     if operation == _VARARG:
         if b:
             return [], []  # A fixed number of values.
@@ -246,10 +291,63 @@ def _charge(
         if b >= _CONSTANT and b - _CONSTANT not in odd:
             return [], []
         return _call_with(function, register, (a, b, c), results=0), []
-    if b >= _CONSTANT or c >= _CONSTANT:
-        return [], []  # A comparison ends with the shorter string, and a constant has been paid for.
-    operands = [_encode_abc(_MOVE, register + 1, b), _encode_abc(_MOVE, register + 2, c)]
-    return [function, *operands, _encode_abc(_CALL, register, 3, 1)], []
+    if any(operand >= _CONSTANT and operand - _CONSTANT not in long for operand in (b, c)):
+        return [], []  # A comparison ends with the shorter string.
+    return _call(upvalue, register, (b, c), results=0), []
+
+
+def _unknown_operands(code: list[int], operations: list[int]) -> dict[int, list[int]]:
+    """Return, for the place of each `..`, the operands in front of the last two that may be no constants."""
+    aims = {
+        place + 1 + (code[place] >> 14) - _JUMP_ZERO
+        for place, operation in enumerate(operations)
+        if operation in _JUMPS
+    }
+    constants: set[int] = set()  # Registers. Lua computes each operand right into its own.
+    unknown = {}
+    for place, operation in enumerate(operations):
+        _, a, b, c = _decode_abc(code[place])
+        if operation == _CONCAT:
+            unknown[place] = [operand for operand in range(b, c - 1) if operand not in constants]
+        if operation == _LOADK and place + 1 not in aims:
+            constants.add(a)
+        elif operation == _LOADNIL:
+            constants.clear()
+        else:
+            constants.discard(a)
+    return unknown
+
+
+def _join_in_pieces(
+    instruction: int, unknown: list[int], register: int, upvalue: int
+) -> tuple[list[int], list[int]]:
+    """Return what to insert before and behind a `..`, so that each string that it makes is charged for.
+
+    Lua joins from the right, up to an operand that is neither a string nor a number. It gives that string to
+    `__concat`, or drops it with an error (`luaV_concat` in lvm.c). So if there is such an operand, the pieces
+    are joined by one instruction each, in the same order.
+    """
+    _, result, first, last = _decode_abc(instruction)
+    pieces: list[int] = []
+    for operand in reversed(unknown):
+        pieces.append(_encode_abc(_CONCAT, operand + 1, operand + 1, last))
+        pieces += _call(upvalue, register, (operand + 1,), results=0)
+        last = operand + 1
+    pieces.append(_encode_abc(_CONCAT, result, first, last))
+    tests: list[int] = []
+    for operand in unknown:
+        to_pieces = [_encode_abc(_TEST, register, 0, 0), _jump(len(tests) + 2)]
+        tests = [*_call(upvalue + _IS_TEXT, register, (operand,), results=1), *to_pieces, *tests]
+    return tests, [_jump(len(pieces)), *pieces]
+
+
+def _note_removal(instruction: int, register: int, upvalue: int, nils: frozenset[int]) -> list[int]:
+    """Return what to insert before a store: a call with the table and the value, if that may be nil."""
+    _, table, _, value = _decode_abc(instruction)
+    if value >= _CONSTANT and value - _CONSTANT not in nils:
+        return []
+    call = _call(upvalue + _REMOVES, register, (table, value), results=0)
+    return call if value >= _CONSTANT else [_encode_abc(_TEST, value, 0, 1), _jump(len(call)), *call]
 
 
 def _use_stand_in(instruction: int, register: int, upvalue: int) -> list[int]:
@@ -257,7 +355,7 @@ def _use_stand_in(instruction: int, register: int, upvalue: int) -> list[int]:
     operation, a, b, c = _decode_abc(instruction)
     function = _encode_abc(_GETUPVAL, register, upvalue)
     if operation == _SETTABLE:
-        skip_if_done = [_encode_abc(_TEST, register, 0, 1), _JMP | _JUMP_ZERO + 1 << 14]
+        skip_if_done = [_encode_abc(_TEST, register, 0, 1), _jump(1)]
         return [*_call_with(function, register, (a, b, c), results=1), *skip_if_done, instruction]
     if c >= _CONSTANT:
         return [instruction]
@@ -269,6 +367,17 @@ def _call_with(function: int, register: int, operands: tuple[int, ...], *, resul
     loads = [_load(register + place, operand) for place, operand in enumerate(operands, 1)]
     marker = _encode_abc(_LOADBOOL, register + len(operands) + 1, 1)
     return [function, *loads, marker, _encode_abc(_CALL, register, len(operands) + 2, results + 1)]
+
+
+def _call(upvalue: int, register: int, operands: tuple[int, ...], *, results: int) -> list[int]:
+    """Return a call of an upvalue with some operands."""
+    loads = [_load(register + place, operand) for place, operand in enumerate(operands, 1)]
+    function = _encode_abc(_GETUPVAL, register, upvalue)
+    return [function, *loads, _encode_abc(_CALL, register, len(operands) + 1, results + 1)]
+
+
+def _jump(over: int) -> int:
+    return _JMP | _JUMP_ZERO + over << 14
 
 
 def _load(register: int, operand: int) -> int:
@@ -292,7 +401,7 @@ def _parse(chunk: bytes, start: int) -> tuple[_Function, int]:
     sizes = list(_SIZES.unpack_from(chunk, at))
     code, at = _parse_numbers(chunk, at + 4)
     first_constant = at
-    odd = []
+    odd, long, nils = [], [], []
     (count,) = _INT.unpack_from(chunk, at)
     at += 4
     for index in range(count):
@@ -302,6 +411,10 @@ def _parse(chunk: bytes, start: int) -> tuple[_Function, int]:
             raise TooComplex
         if kind == _DOUBLE and not _is_usual(_double.unpack_from(chunk, at + 1)[0]):
             odd.append(index)
+        elif kind == _NIL:
+            nils.append(index)
+        elif end - at > _SHORT_CONSTANT_BYTES:
+            long.append(index)
         at = end
     constants = chunk[first_constant:at]
     (count,) = _INT.unpack_from(chunk, at)
@@ -324,9 +437,8 @@ def _parse(chunk: bytes, start: int) -> tuple[_Function, int]:
         end = _behind_string(chunk, at)
         upvalues.append(chunk[at:end])
         at = end
-    return _Function(
-        beginning, sizes, code, constants, functions, lines, variables, upvalues, frozenset(odd)
-    ), at
+    kinds = frozenset(odd), frozenset(long), frozenset(nils)
+    return _Function(beginning, sizes, code, constants, functions, lines, variables, upvalues, *kinds), at
 
 
 def _is_usual(key: float) -> bool:

@@ -1,5 +1,6 @@
 """Run scripts (EVAL), and keep them compiled."""
 
+import re
 from dataclasses import dataclass
 from hashlib import sha1
 from typing import Any, Final
@@ -56,6 +57,12 @@ KEPT_BYTES_MAX: Final = 6 << 20
 
 CODE_BYTES_MAX: Final = 1 << 20
 """Compiling takes about 0.2 s for this size."""
+
+JUMPS_MAX: Final = 12_000
+"""Compiling a chain of these words takes the square of its length (`luaK_concat` in lcode.c): about 0.2 s for
+so many. Code with more of them is too much work, so only a worker compiles it."""
+
+_JUMPS: Final = re.compile(rb"\b(?:or|and|elseif|break)\b")
 
 COMPILED_MAX: Final = 1000
 """So many scripts stay compiled. Others are compiled again."""
@@ -143,8 +150,9 @@ class Interpreter:
         """Compile a script, and keep it for some time.
 
         Raises:
-            ReplyError: the script has a mistake.
+            ReplyError: the script has a mistake, or compiling it is too much work.
         """
+        self._plain.follow(self.compat)
         script = self._plain.scripts.get(text)
         if script is None:
             flags = script_flags(text)
@@ -302,6 +310,12 @@ class _Runner:
         self.needs_stand_ins = False
         """See `State.needs_stand_ins`."""
 
+    def follow(self, compat: Compat) -> None:
+        """Take a new Lua state if the feature level has changed."""
+        if compat is not self._compat:
+            self._compat = compat
+            self._renew()
+
     def take_work(self, units: int) -> None:
         """See `State.take_work`."""
         (self._fresh or self.state).take_work(units)
@@ -345,9 +359,7 @@ class _Runner:
         Raises:
             OutOfMemory: even a new state with the full limit has not enough.
         """
-        if owner.compat is not self._compat:
-            self._compat = owner.compat
-            self._renew()
+        self.follow(owner.compat)
         # Where a run can end at the first limit, a new state decides: it is the same on all nodes.
         for is_new in _ONE_TRY if owner.compat.retries_late_out_of_memory else _TWO_TRIES:
             compiled = self.compiled(text, library=called is not None)
@@ -399,6 +411,9 @@ class _Runner:
     def _compile(self, code: bytes, *, library: bool) -> Any:
         if len(code) > CODE_BYTES_MAX:
             return b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
+        is_counted = self._compat.charges_lua_operands and not self._limits.is_unlimited
+        if is_counted and len(code) > JUMPS_MAX and len(_JUMPS.findall(code)) > JUMPS_MAX:
+            raise too_much_work()
         if len(self._compiled[0]) + len(self._compiled[1]) >= COMPILED_MAX:
             self._renew()
         for is_new in _TWO_TRIES:
@@ -415,6 +430,8 @@ class _Runner:
                 if is_new or 2 * self.state.used() < self._limits.first_try_bytes:
                     return compiled
             self._renew()
+        if is_counted:
+            raise too_much_work()
         return b"not enough memory"
 
     def _tidy(self) -> None:

@@ -9,6 +9,7 @@ it, made while the limit is lifted, and checked afterwards.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from hashlib import sha1
 from pathlib import Path
@@ -21,7 +22,8 @@ from respraft.lua.bytecode import TooComplex, limit_instructions, strip
 from respraft.lua.documents import Documents
 from respraft.lua.libraries import install
 from respraft.lua.patterns import bound
-from respraft.lua.strings import LONG_BYTES, WORKER_SAMPLE_STEP, Strings
+from respraft.lua.sources import read_source
+from respraft.lua.strings import FREE_DIGITS, LONG_BYTES, WORKER_SAMPLE_STEP, Strings, has_long_number
 from respraft.lua.values import ELEMENT_BYTES, RESP3, error_line, strings_in, to_lua
 from respraft.resp.doubles import format_double
 from respraft.resp.errors import ReplyError
@@ -174,7 +176,8 @@ class State:
         self._parts: list[Any] = []
         """The beginning of a long result, or the arguments of a long command."""
         self._protocol = 2
-        self._strings = Strings(are_free=is_unlimited)
+        self._charges_operands = compat.charges_lua_operands and not is_unlimited
+        self._strings = Strings(are_free=is_unlimited, charges_operands=self._charges_operands)
         self._documents = Documents(self._strings, self._fits, self._takes, is_first_try=is_first_try)
         self._work = self._seed = 0  # Of the present run.
         self._work_of_commands = 0  # That Lua has not counted yet.
@@ -245,10 +248,15 @@ class State:
         for name in FILES:
             if name == "environment":
                 core[b"libraries"] = install(
-                    runtime, core[b"charge"], core[b"made"], core[b"object_keys"], core[b"bulk"]
+                    runtime,
+                    core[b"charge"],
+                    core[b"made"],
+                    core[b"object_keys"],
+                    core[b"bulk"],
+                    charges_operands=self._charges_operands,
                 )
             if is_wanted.get(name, True):
-                load(_compiled_files()[name])(core)
+                load(_compiled_files(self._charges_operands)[name])(core)
         _set_switches(core, self._compat)
         return core
 
@@ -326,6 +334,8 @@ class State:
             if not self._fits(size + ROOM_BYTES):
                 raise OutOfMemory
             work -= self._weigh_words(words)
+        elif self._has_long_number(words, size):
+            work -= self._weigh_words(words)
         result: tuple[Any, ...]
         try:
             if work < 0:
@@ -361,6 +371,10 @@ class State:
     def take_work(self, units: int) -> None:
         """Count the work of a command, which the present run has called, as work of the run."""
         self._work_of_commands += units
+
+    def _has_long_number(self, texts: list[bytes], size: int) -> bool:
+        """Tell whether strings of this size together must be weighed, however small that is."""
+        return size > FREE_DIGITS and self._charges_operands and has_long_number(texts)
 
     def _weigh_words(self, words: list[bytes]) -> int:
         units, price = self._strings.weigh(words, self._seed)
@@ -455,6 +469,7 @@ class State:
         if not self._fits(size + ELEMENT_BYTES * (len(strings) + 1) + ROOM_BYTES):
             return _NO_MEMORY
         is_weighed = size > SMALL_BYTES or (self._is_unlimited and size >= LONG_BYTES)
+        is_weighed = is_weighed or self._has_long_number(strings, size)
         units, price = self._strings.weigh(strings, self._seed) if is_weighed else (0, 1)
         units += size // BYTES_PER_UNIT + len(strings)
         if units > self._work:
@@ -495,9 +510,14 @@ class State:
         return parts
 
     def _limit_instructions(self, chunk: Any) -> Any:
+        stand_ins = self._keys == STAND_INS
         try:
-            changed = limit_instructions(chunk, stand_ins=self._keys == STAND_INS)
+            changed = limit_instructions(chunk, stand_ins=stand_ins, operands=self._charges_operands)
         except TooComplex:
+            if self._charges_operands:  # A worker adds fewer instructions, and may have room for them.
+                with suppress(TooComplex):
+                    limit_instructions(chunk, stand_ins=stand_ins)
+                    return b"work", b"stop"
             return None
         return changed if self._takes(changed, ROOM_BYTES) else _NO_MEMORY
 
@@ -571,7 +591,7 @@ def _refuse_attribute(*_: object) -> NoReturn:
 
 
 @cache
-def _compiled_files() -> dict[str, bytes]:
+def _compiled_files(charges_operands: bool) -> dict[str, bytes]:
     """Compile the files of the sandbox once.
 
     Their code has no lines, so that errors have the line of the script.
@@ -580,4 +600,7 @@ def _compiled_files() -> dict[str, bytes]:
     compile_file = runtime.eval(
         b"function(source, name) return string.dump(assert(loadstring(source, name))) end"
     )
-    return {name: strip(compile_file((FOLDER / f"{name}.lua").read_bytes(), CHUNK_NAME)) for name in FILES}
+    return {
+        name: strip(compile_file(read_source(FOLDER / f"{name}.lua", charges_operands), CHUNK_NAME))
+        for name in FILES
+    }

@@ -59,6 +59,18 @@ FREE_DIGITS: Final = 250
 DIGITS_PER_INSTRUCTION: Final = 250
 """An instruction that reads so many digits takes twice the time of another."""
 
+DIGITS_PER_PRICE: Final = 80
+"""The same with `Compat.charges_lua_operands`, to which the next three belong, too."""
+
+ALIKE_PER_PRICE: Final = 200
+"""So many colliding strings, as keys of a table, make a look-up take the time of one more instruction."""
+
+ALIKE_BYTES_PER_UNIT: Final = 4096
+"""Making a string compares it with those that it collides with, also if it exists. That is their price."""
+
+PREPAID_INSTRUCTIONS: Final = 250
+"""A higher price is paid at once for the instructions that can run before the next look at the limit."""
+
 _NUMBER: Final = re.compile(
     rb"\s*[+-]?(?:0[xX][0-9a-fA-F.]*|[nN][aA][nN]\(\w*|[0-9.]*)(?:[eEpP][+-]?[0-9]*)?\s*"
 )
@@ -68,9 +80,11 @@ _NUMBER: Final = re.compile(
 class Strings:
     """The strings that a run has seen."""
 
-    def __init__(self, *, are_free: bool = False) -> None:
+    def __init__(self, *, are_free: bool = False, charges_operands: bool = False) -> None:
         """Begin without strings. `are_free`: the run has no limit for work, so only samples are weighed."""
         self._are_free = are_free
+        self._charges_operands = charges_operands
+        self._price = 1  # The highest that was prepaid.
         self.used = False
         """Whether there were strings since the last `clear`."""
         self._seen: set[int] = set()  # The hashes of long strings in Python, which differ as the strings do.
@@ -83,7 +97,7 @@ class Strings:
 
     def clear(self) -> None:
         """Begin the next run."""
-        self.used = False
+        self.used, self._price = False, 1
         for each in (self._seen, self._alike, self._samples, self._places, self._chains):
             each.clear()
         self.note_collection()
@@ -143,17 +157,24 @@ class Strings:
         """Do the same for the long strings alone."""
         self.used = True
         units, price = 0, 1
+        digits_per_price = DIGITS_PER_PRICE if self._charges_operands else DIGITS_PER_INSTRUCTION
         for text in () if self._are_free else texts:
             if len(text) < LONG_BYTES:
                 continue
             if len(text) > FREE_DIGITS:
-                price = max(price, count_digits(text) // DIGITS_PER_INSTRUCTION)
+                price = max(price, count_digits(text) // digits_per_price)
             identity = hash(text)
+            hashed = _hashed_part(text)
             if identity not in self._seen:
                 self._seen.add(identity)
-                hashed = _hashed_part(text)
                 self._alike[hashed] += 1
                 units += 1 + self._alike[hashed] // COMPARED_PER_UNIT
+            if self._charges_operands and (others := self._alike[hashed] - 1) > 0:
+                units += others * len(text) // ALIKE_BYTES_PER_UNIT
+                price = max(price, 1 + others // ALIKE_PER_PRICE)
+        if self._charges_operands and price > self._price:
+            units += (price - self._price) * PREPAID_INSTRUCTIONS
+            self._price = price
         return units, price
 
     def _collide(self, samples: list[bytes]) -> bool:
@@ -187,3 +208,10 @@ def count_digits(text: bytes) -> int:
     """Return how many characters C reads to find the value of a string."""
     number = _NUMBER.match(text)
     return number.end() if number else 0
+
+
+def has_long_number(texts: list[bytes]) -> bool:
+    """Tell whether arithmetic with one of the strings is slow."""
+    return max(map(len, texts), default=0) > FREE_DIGITS and any(
+        count_digits(text) > FREE_DIGITS for text in texts if len(text) > FREE_DIGITS
+    )

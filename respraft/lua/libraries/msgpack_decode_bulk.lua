@@ -124,6 +124,19 @@ local function read_table(text, position, count, is_map, depth)
     return result, position
 end
 
+-- <charges_lua_operands>
+
+local charge_nils, read_any, FEW_ENTRIES = bulk.charge_nils, read_table, 256
+
+function read_table(text, position, count, is_map, depth)
+    if is_map and count > 2 * FEW_ENTRIES then
+        charge_nils(text, position, (count < #text and count or #text) / 2)
+    end
+    return read_any(text, position, count, is_map, depth)
+end
+
+-- </charges_lua_operands>
+
 local function decode(grant, text, position)
     left = grant
     if position == 1 and #text >= LARGE_BYTES then

@@ -359,3 +359,26 @@ end
 for _, name in ipairs({ "assert", "error", "ipairs", "rawequal", "select", "type", "_VERSION" }) do
   base[name] = core.native[name]
 end
+
+-- <charges_lua_operands>
+
+local removes = core.removes
+
+function base.rawset(...)
+  check_writable(...)
+  local contents, key, value = ...
+  if value == nil then removes(contents) end
+  core.weigh(contents, key, value, true)
+  return rawset(...)
+end
+
+-- Compiling a chain of `or`, `and`, `elseif` or `break` takes the square of its length (`luaK_concat` in lcode.c).
+local SOURCE_BYTE_UNITS, SQUARED_BYTES_PER_UNIT = 3, 4096
+local compile = uncharged_loadstring
+
+function uncharged_loadstring(source, name)
+  charge(#source * (SOURCE_BYTE_UNITS + #source / SQUARED_BYTES_PER_UNIT))
+  return compile(source, name)
+end
+
+-- </charges_lua_operands>

@@ -101,3 +101,22 @@ function bulk.run(codec, one, other)
 end
 
 table.insert(core.switches, function() core.libraries.use_bulk_codecs(core.has_bulk_codecs) end)
+
+-- <charges_lua_operands>
+
+-- Each nil in a map of MessagePack can make Lua build the table anew (`core.removes`). Charge for as many of them as
+-- there are such bytes behind `position`.
+local NIL, REBUILT_PER_UNIT = "\192", core.rebuilt_per_unit
+
+function bulk.charge_nils(text, position, entries)
+  local nils = 0
+  core.charge_bytes(#text - position)
+  while nils < entries do
+    position = find(text, NIL, position, true)
+    if not position then break end
+    nils, position = nils + 1, position + 1
+  end
+  charge(nils * entries / REBUILT_PER_UNIT)
+end
+
+-- </charges_lua_operands>

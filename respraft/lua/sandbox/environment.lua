@@ -84,3 +84,28 @@ core.names = {
   "error in error handling", "C stack overflow", "cannot resume non-suspended coroutine",
   "", "OK", "status", "table", "error", "stop", "work", "memory", "host",
 }
+
+-- <charges_lua_operands>
+
+local select, FEW_VALUES = select, 8
+
+for _, name in ipairs({ "max", "min" }) do
+  local choose = math[name]
+  mathematics[name] = function(...)
+    if select("#", ...) > FEW_VALUES then core.charge_coercions(select("#", ...)) end
+    return choose(...)
+  end
+end
+
+local compile = core.compile
+
+function core.compile(source, name, environment)
+  local compiled, message = compile(source, name, environment)
+  if not compiled then return nil, message end
+  setupvalue(compiled, 2, core.is_text)
+  setupvalue(compiled, 3, core.removes)
+  setupvalue(compiled, 4, core.charge)
+  return compiled
+end
+
+-- </charges_lua_operands>

@@ -4,6 +4,8 @@
 -- The instructions of the sandbox count, too, and all releases of a feature level must count the same. So a
 -- change in any file of the sandbox keeps the number of instructions, and the places among them at which
 -- `spent` is read and written (`tests/unit/lua/test_counts.py`).
+--
+-- Code for level 4 stands in marked sections, which lower levels and workers do not load (`lua/sources.py`).
 
 local core = ...
 local error, find, max, min, rawget = error, string.find, math.max, math.min, rawget
@@ -323,3 +325,101 @@ function core.set_switches(shares_work, charges_overhead, orders_object_keys, ha
   core.has_bulk_codecs, core.has_server = has_bulk_codecs, has_server
   for index = 1, #core.switches do core.switches[index]() end
 end
+
+-- <charges_lua_operands>
+
+-- A loop can be made to have all its ticks where they are lost, and long lists of values are copied by each call and
+-- each return that passes them on. So some ticks, and nobody knows which, change the period and look for such a list.
+local TICKS_PER_LOOK, PERIOD_SPREAD = 16, 32
+local FRAME_VALUES_MAX, COPIES_PER_UNIT = 256, 64
+local getlocal, real_metatable, next = debug.getlocal, debug.getmetatable, next
+local next_look = 0 -- In `ticks_left`.
+
+local function look()
+  if spent > work_max or ticks_left < 0 then return stop_at_tick() end
+  local random = core.draw()
+  next_look = max(0, ticks_left - random % (2 * TICKS_PER_LOOK - 1))
+  sethook(tick, "", period - PERIOD_SPREAD + random % (2 * PERIOD_SPREAD + 1))
+  -- Beyond the registers of the interrupted function, there are only the values of a list that it passes on.
+  local count = FRAME_VALUES_MAX
+  while getlocal(3, 2 * count) do count = 2 * count end
+  if count > FRAME_VALUES_MAX then charge(TICKS_PER_LOOK * period * count / COPIES_PER_UNIT) end
+end
+
+function tick()
+  local total, left = spent + 250 * price, ticks_left - 1
+  spent = total
+  ticks_left = left
+  if total > work_max or left < next_look then look() end
+end
+core.tick = tick
+
+-- For the instructions that `lua/bytecode.py` inserts before a concatenation.
+local TEXT_REFUND = 12
+
+function core.is_text(value)
+  spent = spent - TEXT_REFUND
+  local kind = type(value)
+  return kind == "string" or kind == "number"
+end
+
+-- A new key that finds no free place makes Lua build its table anew. If keys come and go in a nearly full table, that
+-- happens each time (`newkey` in ltable.c). Storing nil adds a key, too. So a table with many removals is counted
+-- from time to time, and pays its size for each removal that has not made it smaller.
+local FREE_REMOVALS, FIRST_COUNT, REMOVALS_PER_COUNT = 64, 16, 128
+local REBUILT_PER_UNIT, COUNTED_REFUND, REMOVAL_REFUND = 16, 1.875, 12
+local CHAIN_MAX = 100 -- Lua follows so many metatables.
+local free_removals, removals_left, sizes
+
+local function count_keys(contents)
+  local size, earlier = 0, sizes[contents]
+  for _ in next, contents do size = size + 1 end
+  spent = spent - size * COUNTED_REFUND
+  sizes[contents] = size
+  if earlier then charge(min(size - earlier + REMOVALS_PER_COUNT, REMOVALS_PER_COUNT) * size / REBUILT_PER_UNIT) end
+end
+
+local function removes(contents, value)
+  spent = spent - REMOVAL_REFUND
+  free_removals = free_removals - 1
+  if free_removals >= 0 or value ~= nil then return end
+  if not sizes then removals_left, sizes = {}, {} end
+  for _ = 1, CHAIN_MAX do
+    if type(contents) ~= "table" then return end
+    local left = (removals_left[contents] or FIRST_COUNT) - 1
+    removals_left[contents] = left > 0 and left or REMOVALS_PER_COUNT
+    if left == 0 then count_keys(contents) end
+    local metatable = real_metatable(contents)
+    if not metatable then return end
+    contents = rawget(metatable, "__newindex")
+  end
+end
+core.removes, core.rebuilt_per_unit = removes, REBUILT_PER_UNIT
+
+-- Many long strings can collide before there are FREE_STRINGS of them.
+local FEW_STRINGS, FREE_BYTES = 32, 2 ^ 19
+local weigh_one, long_bytes = weigh_long, 0
+
+function weigh_long(text)
+  long_bytes = long_bytes + #text
+  if long_bytes > FREE_BYTES and long_strings > FEW_STRINGS then long_strings = FREE_STRINGS end
+  return weigh_one(text)
+end
+
+-- Charge for a function in C that turns each of many arguments from a string into a number, or the other way.
+local COERCION_UNITS = 4
+
+function core.charge_coercions(count)
+  charge(count * COERCION_UNITS * price)
+end
+
+local begin = core.begin
+
+function core.begin(units, seed)
+  sethook()
+  next_look, long_bytes, free_removals, removals_left, sizes = 0, 0, FREE_REMOVALS, nil, nil
+  begin(units, seed)
+  next_look = ticks_left - TICKS_PER_LOOK
+end
+
+-- </charges_lua_operands>

@@ -405,3 +405,83 @@ function strings.gsub(...)
   end
   return native.gsub(...)
 end
+
+-- <charges_lua_operands>
+
+-- C cuts off the fraction of a position, and may take one that is no 64-bit integer for the beginning.
+local POSITION_END, modf = 2 ^ 63, math.modf
+
+function charge_and_plan(finds, subject, pattern, init, plain)
+  if finds and not plain and type(pattern) == "string" and #pattern > STEPS_PER_UNIT then
+    charge(#pattern / STEPS_PER_UNIT)
+  end
+  local position = init and tonumber(init)
+  if position then init = position < POSITION_END and position > -POSITION_END and modf(position) or 1 end
+  return uncharged_plan(finds, subject, pattern, init, plain)
+end
+
+-- `gmatch` takes `^` for a character, and searches on behind it.
+local gmatch = strings.gmatch
+
+function strings.gmatch(...)
+  local subject, pattern = ...
+  if not is_text(subject) or not is_text(pattern) then return native.gmatch(...) end
+  return gmatch(subject, byte(pattern) == 94 and made("%" .. pattern) or pattern)
+end
+strings.gfind = strings.gmatch
+
+-- Long captures and replacements are copied.
+local LONG_BYTES = 32
+local uncharged_values, uncharged_replace = capture_values, replace
+
+function capture_values(start, last, whole)
+  if last - start + 1 < LONG_BYTES or count == 0 and not whole then return uncharged_values(start, last, whole) end
+  return captured(uncharged_values(start, last, whole))
+end
+
+function REPLACE.table(replacement, first, last)
+  return replacement[(capture_values(first, last, true))]
+end
+
+local function copied(value)
+  if type(value) == "string" and #value >= LONG_BYTES then core.charge_characters(#value) end
+  return value
+end
+
+function replace(replacement, first, last)
+  if type(replacement) == "string" then charge(#replacement / DIGITS_PER_UNIT) end
+  return copied(uncharged_replace(replacement, first, last))
+end
+
+function counted(replacement)
+  if type(replacement) == "table" then
+    return function(key)
+      if type(key) == "string" and #key >= LONG_BYTES then made(key) end
+      return copied(replacement[key])
+    end
+  elseif type(replacement) == "function" then
+    return function(...) return copied((replacement(captured(...)))) end
+  end
+  return replacement
+end
+
+-- C goes through the whole replacement for each match, even if it adds nothing to the result.
+function strings.gsub(...)
+  local subject, pattern, replacement, most = ...
+  most = most == nil and #tostring(subject) + 1 or tonumber(most)
+  if is_text(subject) and is_text(pattern) and REPLACE[type(replacement)] and most then
+    subject, pattern = tostring(subject), tostring(pattern)
+    if not is_quick(pattern, #subject) then return substitute(subject, pattern, replacement, most) end
+    if type(replacement) == "string" and #replacement >= LONG_BYTES then
+      local _, matches = native.gsub(subject, pattern, "", most)
+      charge(matches * #replacement / STEPS_PER_UNIT)
+    end
+    local text, done = native.gsub(subject, pattern, counted(replacement), most)
+    core.charge_characters(#text)
+    if find(pattern, "()", 1, true) then charge(#text / DIGITS_PER_UNIT) end
+    return made(text), done
+  end
+  return native.gsub(...)
+end
+
+-- </charges_lua_operands>

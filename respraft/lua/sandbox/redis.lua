@@ -181,3 +181,15 @@ function redis.debug() end
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = "7.0.15", 0x7000F
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
+
+-- <charges_lua_operands>
+
+local join = concat
+
+function concat(words, separator) -- `redis.log` joins all of its words, and keeps the beginning.
+  local text = join(words, separator)
+  charge_characters(#text)
+  return text
+end
+
+-- </charges_lua_operands>

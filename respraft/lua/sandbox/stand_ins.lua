@@ -160,3 +160,14 @@ function base.rawset(...)
   mixed[contents] = true
   return rawset(contents, stand_ins[key] or new_stand_in(key), native.select(3, ...))
 end
+
+-- <charges_lua_operands>
+
+local weigh_store = core.weigh
+
+function core.weigh(contents, key, value, is_stored) -- For `rawset`.
+  if value == nil and key ~= "" then core.removes(contents) end -- `table.remove` has no key.
+  return weigh_store(contents, key, value, is_stored)
+end
+
+-- </charges_lua_operands>

@@ -258,3 +258,64 @@ function tables.foreachi(...)
     if answer ~= nil then return answer end
   end
 end
+
+-- <charges_lua_operands>
+
+-- C takes the lower 32 bits of a count or a position, so a larger number says nothing about its work.
+local charge_coercions, to_number = core.charge_coercions, tonumber
+local FEW_VALUES, INT_END = 8, 2 ^ 31
+
+function tonumber(value)
+  local number = to_number(value)
+  if number and not (number >= -INT_END and number < INT_END) then core.stop("work") end
+  return number
+end
+
+-- Moving a hole stores nil, which can make Lua build the table anew each time (`core.removes`). So some of the
+-- moved elements are looked at.
+local charge_plain_moves, PROBE_STEP = charge_moves, 256
+
+function charge_moves(contents, position)
+  charge_plain_moves(contents, position)
+  position = tonumber(position)
+  if not position or type(contents) ~= "table" then return end
+  local last = #contents
+  if position < -FEW_VALUES then core.stop("work") end
+  if position < 1 or position > last + 1 then core.removes(contents) end
+  if last - position < FEW_VALUES then return end
+  for index = position - position % 1 + 1 + core.draw() % PROBE_STEP, last, PROBE_STEP do
+    if rawget(contents, index) == nil then core.stop("work") end
+  end
+end
+
+function strings.char(...)
+  if select("#", ...) > FEW_VALUES then charge_coercions(select("#", ...)) end
+  return made(native.char(...))
+end
+
+function strings.format(...)
+  local count = select("#", ...)
+  if count > FEW_VALUES then charge_coercions(count) end
+  local text = made(native.format(...))
+  if #text > LONG_BYTES then charge_format(#text, ...) end
+  if not native.find(text, "nan", 1, true) then return text end
+  local values = { ... }
+  for index = 1, count do
+    if values[index] ~= values[index] then values[index] = NAN end
+  end
+  return native.format(native.unpack(values, 1, count))
+end
+
+local ELEMENT_UNITS = 2
+
+function tables.concat(...)
+  local contents, separator, first, last = ...
+  if type(contents) == "table" then
+    local count = (last and tonumber(last) or #contents) - (first and tonumber(first) or 1) + 1
+    charge(count * ELEMENT_UNITS)
+    if type(separator) == "string" then charge_characters(#separator * count) end
+  end
+  return made(native.concat(...))
+end
+
+-- </charges_lua_operands>

@@ -22,6 +22,8 @@ from tests.unit.lua.host import FakeHost
 
 LIMITS = Limits(work=150_000, memory_bytes=8 << 20, first_try_bytes=4 << 20)
 
+LEVELS = (2, compat.FEATURE_LEVEL, 3, compat.FEATURE_LEVEL)
+
 REPLIES = {
     "LIST": [b"element %d" % number for number in range(50)],
     "NESTED": [[b"a", [b"b", [b"c", 1]]], {b"name": b"value"}, SetReply([b"x", b"y"])],
@@ -146,7 +148,7 @@ def outcome(interpreter: Interpreter, case: Case) -> tuple[str, int, str]:
 
 def _cases_at_the_limit(interpreter: Interpreter, seed: int) -> list[Case]:
     code, pressure = generate(seed)
-    first = Case(seed, code, pressure.low, level=3 if seed // len(PRESSURES) % 3 else 2)
+    first = Case(seed, code, pressure.low, level=LEVELS[seed // len(PRESSURES) % len(LEVELS)])
     easy = outcome(interpreter, first)[0]
     low, high = pressure.low, pressure.high
     while high - low > 1:

@@ -1,4 +1,4 @@
-"""Scripts cost what they cost in release 0.2.0. That decides where a script or an entry ends."""
+"""Scripts cost what they cost in the release of their feature level. That decides where they end."""
 
 from pathlib import Path
 
@@ -12,11 +12,13 @@ LINES = Path(__file__).with_name("counts.txt").read_text(encoding="utf-8").split
 COUNTS = [line.split(" --> ") for line in LINES if not line.startswith("#")]
 
 INTERPRETER = Interpreter()
-INTERPRETER.compat = compat.at_level(2)
 
 
-@pytest.mark.parametrize(("body", "counts"), COUNTS, ids=[body for body, _ in COUNTS])
-def test_a_loop_costs_the_units_of_release_0_2_0(body: str, counts: str) -> None:
+@pytest.mark.parametrize("row", COUNTS, ids=[row[0] for row in COUNTS])
+@pytest.mark.parametrize("level", [2, 3])
+def test_a_loop_costs_the_units_of_its_release(level: int, row: list[str]) -> None:
+    INTERPRETER.compat = compat.at_level(level)
+    body, counts = row[0], row[level - 1]
     for more, count in enumerate(counts.split()):
         padding = "local _ = 1 " * more
         script = f"local t, name, list = {{}}, 'name', {{1, 2, 3}} for i = 1, 250 do {padding} {body} end"
