@@ -122,6 +122,30 @@ def _dropped_copies_ignore_the_stored_reply() -> Sequence[Replacement]:
 _REPEATED: Final = {**LONG, "accounts": 0.9, "impatient": 0.5, "worker_failures": 0.4}
 """Requests with RAFT.ONCE have several copies, and many of them are dropped."""
 
+REPLY_MUTATIONS: Final = (
+    Mutation(
+        "the reads behind a long write lose its reply in a snapshot",
+        20,
+        _reads_forget_earlier_replies,
+        LONG,
+        shows="a group of",
+    ),
+    Mutation(
+        "a dropped RAFT.ONCE is not recorded",
+        20,
+        _dropped_requests_are_not_recorded,
+        _REPEATED,
+        shows="GAP|told otherwise",
+    ),
+    Mutation(
+        "a dropped copy of an executed RAFT.ONCE says that nothing was changed",
+        100,
+        _dropped_copies_ignore_the_stored_reply,
+        _REPEATED,
+        shows="told otherwise",
+    ),
+)
+
 LONG_MUTATIONS: Final = (
     Mutation(
         "a leader applies a verdict that is not committed", 20, _no_wait_for_the_verdict, LONG, shows="not as"
@@ -164,25 +188,5 @@ LONG_MUTATIONS: Final = (
         first=19,
         shows="was confirmed, but not applied",
     ),
-    Mutation(
-        "the reads behind a long write lose its reply in a snapshot",
-        20,
-        _reads_forget_earlier_replies,
-        LONG,
-        shows="a group of",
-    ),
-    Mutation(
-        "a dropped RAFT.ONCE is not recorded",
-        20,
-        _dropped_requests_are_not_recorded,
-        _REPEATED,
-        shows="GAP|told otherwise",
-    ),
-    Mutation(
-        "a dropped copy of an executed RAFT.ONCE says that nothing was changed",
-        100,
-        _dropped_copies_ignore_the_stored_reply,
-        _REPEATED,
-        shows="told otherwise",
-    ),
+    *REPLY_MUTATIONS,
 )

@@ -5,8 +5,9 @@ from itertools import product
 import pytest
 
 from respraft.replica.state_machine import Verdict
+from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.long_commands import FAULTS, Step
-from tests.simulation.mutations_long import LONG
+from tests.simulation.mutations_long import LONG, REPLY_MUTATIONS
 from tests.simulation.simulation import run_seed
 
 
@@ -22,3 +23,10 @@ def test_each_fault_at_each_step_passes_all_checks():
         if not faults and not verdicts:
             return
     pytest.fail(f"never seen: {faults | verdicts}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mutation", REPLY_MUTATIONS, ids=lambda mutation: mutation.breaks)
+def test_the_run_that_finds_a_wrong_reply_passes_without_the_mutation(mutation):
+    result = run_seed(mutation.first, overrides={**WITHOUT_NEWER, **mutation.overrides})
+    assert result.passed, result.failure or result.undecided
