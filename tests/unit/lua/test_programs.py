@@ -29,7 +29,7 @@ CALLS = {
     "redis.acl_check_cmd('GET', 'a')": 1000,
     "{redis.setresp(3)}": 500,
     "redis.log(0, 'a')": 1000,
-    "('abc'):find('b+')": 1000,
+    "('axyzc'):find('(x%l+)c')": 1000,
     "('1'):rep(300)": 1500,
     "loadstring('return 1 < ...')": 3000,
     "coroutine.resume(thread, unpack(words))": 3000,
