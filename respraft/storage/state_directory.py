@@ -62,10 +62,11 @@ class StateDirectories:
         return self._checkpoints / str(_next(self._checkpoints))
 
     def seal(self, number: int) -> None:
-        """Make a state that has arrived durable. This can take long."""
+        """Make a state that has arrived durable. Each file with content was synced by its last write."""
         path = self.path(number)
         for file in sorted(path.iterdir()):
-            sync_file(file)
+            if not file.stat().st_size:
+                sync_file(file)
         sync_directory(path)
         sync_directory(self._states)
 
