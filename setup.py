@@ -160,12 +160,14 @@ MODULES: Final = (
     "respraft/server/server.py",
     "respraft/server/stats/errorstats.py",
     "respraft/server/stats/slowlog.py",
+    "respraft/storage/key_ranges.py",
     "respraft/storage/log.py",
     "respraft/storage/log_head.py",
     "respraft/storage/log_mark.py",
     "respraft/storage/log_record.py",
     "respraft/storage/state.py",
     "respraft/storage/state_thread.py",
+    "respraft/storage/state_walk.py",
     "respraft/watchdog/activity.py",
 )
 

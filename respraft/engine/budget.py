@@ -283,7 +283,7 @@ class Budget:
         if self._reads_are_spare:  # A read that needs a worker has not done all that it was charged for.
             spent = SPARE_READ_BYTES if self.needs_worker else size
             self._spare_bytes -= spent + self._script_work * READ_ELEMENT_BYTES
-        self._turn_bytes -= READ_COMMAND_BYTES + size + (self._script_work + rows.passed) * READ_ELEMENT_BYTES
+        self._turn_bytes -= READ_COMMAND_BYTES + size + self._script_work * READ_ELEMENT_BYTES
         return size > HEAVY_BYTES
 
     def _begin(self, work_max: int, first_try_work_max: int, returns_data: bool) -> None:

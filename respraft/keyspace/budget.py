@@ -46,7 +46,6 @@ class RowBudget:
         "_written",
         "held",
         "held_max",
-        "passed",
         "pinned_bytes",
         "stored",
         "touched",
@@ -59,9 +58,6 @@ class RowBudget:
         """0: there is no limit. In a worker, this is the only one."""
         self.stored = 0
         self.touched = 0
-        self.passed = 0
-        """Deleted rows that iterations have passed over in the write buffer. This is no charge, because it
-        differs between nodes. It can only end a turn of reads."""
         self.pinned_bytes = 0
         self._bytes_max = 0
         self._pinned: dict[tuple[bytes, bytes], int] = {}  # Sizes by prefix and key.
@@ -70,7 +66,7 @@ class RowBudget:
     def begin(self, bytes_max: int) -> None:
         """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
         self._bytes_max = self.held_max = bytes_max
-        self.held = self.stored = self.touched = self.passed = 0
+        self.held = self.stored = self.touched = 0
         if self._written:
             self._written = {}
 

@@ -22,14 +22,15 @@ that the store always has the state at the end of a log entry. `hand_over` is th
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterator
-from itertools import chain, repeat
+from itertools import repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
 from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
-from respraft.keyspace.record import placed, without_place
+from respraft.keyspace.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.row_cache import RowCache
-from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer, changed_keys, gaps, newest
+from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
+from respraft.storage.key_ranges import Row, overlaid
 from respraft.storage.state_interface import StateStore
 
 ROW_OVERHEAD_BYTES: Final = 200
@@ -326,8 +327,6 @@ class Rows:
             tally.changed[self] = None
         before = rows.get(key, UNKNOWN)
         created = before is not UNKNOWN and key in recent.created
-        if recent.blanks and value is not None and (before is None or before is UNKNOWN):
-            recent.note_row(key)
         if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key, len(before)):
             self._journal.append((self, key, before, created))
         if before is UNKNOWN:
@@ -338,7 +337,6 @@ class Rows:
                 if value is None:
                     return  # There is nothing to delete.
                 recent.created.add(key)
-            recent.add_keys((key,))
             recent.size += len(key)
             tally.changed_bytes += ROW_OVERHEAD_BYTES + len(key)
         elif value is None and created:
@@ -348,6 +346,8 @@ class Rows:
             return
         elif before is not None:
             recent.size -= len(before)
+        if recent.is_sorted and (value is None or before is None or before is UNKNOWN):
+            recent.sort_in((key,), present=value is not None)
         rows[key] = value
         if value is not None:
             recent.size += len(value)
@@ -368,18 +368,17 @@ class Rows:
         """Delete all rows with low <= key < high, and read none. See `RANGE_ROWS_MIN`."""
         assert not self._placed, "a range has plain keys"
         recent = self._recent
-        keys = list(recent.order().between(low, high))
+        keys = recent.changed_between(low, high)
         self._begin_changes(keys)
         for key in keys:
             recent.remove_row(key)
-        recent.ranges.append((low, high))
+        recent.add_range(low, high)
         self._journal.append(_Range(self))
         self.drop_cache()
 
     def undo_drop_range(self) -> None:
         """Undo the last `drop_range` for the rows that had no recent change."""
-        self._recent.ranges.pop()
-        self._recent.blanks.clear()
+        self._recent.take_back_range()
         self.drop_cache()
 
     def put_new(self, keys: list[bytes], values: list[bytes]) -> None:
@@ -404,15 +403,16 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
-        recent.blanks.clear()
         keys = list(rows)
         before = list(map(recent.rows.get, keys, repeat(UNKNOWN)))
         recent.size -= sum(map(len, filter(None, before)))
+        if recent.is_sorted:
+            new = [key for key, value in zip(keys, before, strict=True) if value is None or value is UNKNOWN]
+            recent.sort_in(new, present=True)
         if UNKNOWN in before:
             coming = [key for key, value in zip(keys, before, strict=True) if value is UNKNOWN]
             before = _filled(before, self._find_many_below(coming, keep=False))
             self._drop_read(coming)
-            recent.add_keys(coming)
             size = sum(map(len, coming))
             recent.size += size + len(UNKNOWN) * len(coming)  # These had no value to subtract.
             tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
@@ -428,10 +428,9 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
-        recent.blanks.clear()
         coming = [key for key in keys if key not in recent.rows]
         self._drop_read(coming)
-        recent.add_keys(coming)
+        recent.sort_in(keys, present=True)
         recent.created.update(coming)
         recent.rows.update(zip(keys, values, strict=True))
         size = sum(map(len, coming)) + sum(map(len, values))
@@ -466,21 +465,22 @@ class Rows:
 
         The map must not change while this goes on: collect the keys first.
         """
-        return _charged_items(self._merged(low, high, reverse=reverse, values=True), self.budget, held=held)
+        rows = self._merged(self._not_written(), low, high, reverse=reverse, values=True)
+        return _charged_items(rows, self.budget, held=held)
 
     def keys(
         self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
     ) -> Iterator[bytes]:
         """Yield the keys that `items` would yield, without reading values."""
-        return _charged_keys(self._merged(low, high, reverse=reverse, values=False), self.budget, held=held)
+        rows = self._merged(self._not_written(), low, high, reverse=reverse, values=False)
+        return _charged_keys(rows, self.budget, held=held)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Undo one change."""
         recent = self._recent
-        recent.blanks.clear()
         if before is UNKNOWN:
             if key in recent.rows:
-                recent.remove_row(key)
+                recent.take_back(key)
             return
         if key not in recent.rows:
             # The command may have looked for the row that it had deleted, and the store may not have it yet.
@@ -710,87 +710,49 @@ class Rows:
                 read.take(key)
             self._tally.read_bytes -= before - read.size
 
-    def _stored(
-        self, low: bytes, high: bytes | None, *, reverse: bool, values: bool
-    ) -> Iterator[tuple[bytes, bytes]]:
+    def _stored(self, low: bytes, high: bytes | None, *, reverse: bool, values: bool) -> Iterator[Row]:
         """Yield rows of the store, with the prefix in front of their keys."""
         low, high = self.prefix + low, end_of(self.prefix) if high is None else self.prefix + high
         if values:
             return self._store.iterate(low, high, reverse=reverse)
         return zip(self._store.keys(low, high, reverse=reverse), repeat(b""))
 
-    def _not_written(self) -> tuple[list[WriteBuffer], bool]:
-        """Return the unwritten changes, newest first, and whether they hide the store's rows.
+    def _not_written(self) -> list[WriteBuffer]:
+        """Return the recent changes and the others that count, newest first.
 
         Written changes count too if they are a whole collection: they are faster to iterate than the store.
         """
-        over: list[WriteBuffer] = []
-        for changes in (self._recent, *self._below):
-            if changes.write.done and not (changes.hides and self._collection):
-                return over, False
+        over = [self._recent]
+        for changes in self._below:
+            if over[-1].hides or (changes.write.done and not (changes.hides and self._collection)):
+                break
             over.append(changes)
-            if changes.hides:
-                return over, True
-        return over, False
+        return over
 
     def _merged(
-        self, low: bytes, high: bytes | None, *, reverse: bool, values: bool
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Merge changed rows with those of the store. Without `values`, those of the store are empty."""
-        over, hidden = self._not_written()
-        asked = high if reverse else low
-        if self._recent.blanks:
-            low, high = self._recent.skip_blank(low, high, reverse=reverse)
-            if high is not None and high <= low:
-                return iter(())
-        stored: Iterator[tuple[bytes, bytes]] = iter(())
-        if not hidden and _has_ranges(over):
-            parts = [
-                self._stored(start, end, reverse=reverse, values=values)
-                for start, end in gaps(over, low, high)
-            ]
-            stored = chain.from_iterable(parts[::-1] if reverse else parts)
-        elif not hidden:
-            stored = self._stored(low, high, reverse=reverse, values=values)
-        rows = self._merge(over, stored, low, high, reverse=reverse)
-        passed = self.budget.passed
-        first = next(rows, None)
-        if first is None:
-            return rows
-        if self.budget.passed > passed:
-            self._recent.blanks[reverse] = (first[0] + b"\0", asked) if reverse else (asked or b"", first[0])
-        return chain((first,), rows)
+        self, over: list[WriteBuffer], low: bytes, high: bytes | None, *, reverse: bool, values: bool
+    ) -> Iterator[Row]:
+        """Merge changes with the rows of the store. Without `values`, those of the store are empty."""
+        changes, rest = over[0], over[1:]
 
-    def _merge(
-        self,
-        over: list[WriteBuffer],
-        stored: Iterator[tuple[bytes, bytes]],
-        low: bytes,
-        high: bytes | None,
-        *,
-        reverse: bool,
-    ) -> Iterator[tuple[bytes, bytes]]:
-        start = len(self.prefix)
-        changed = changed_keys(over, low, high, reverse=reverse)
-        key = next(changed, None)
-        for store_key, stored_value in stored:
-            other = store_key[start:]
-            while key is not None and (key > other if reverse else key < other):
-                value = newest(key, over)
-                if value is not None:
-                    yield key, value
-                else:
-                    self.budget.passed += 1
-                key = next(changed, None)
-            if key != other:
-                yield other, stored_value
-        while key is not None:
-            value = newest(key, over)
-            if value is not None:
-                yield key, value
-            else:
-                self.budget.passed += 1
-            key = next(changed, None)
+        def below(start: bytes, end: bytes | None) -> Iterator[Row]:
+            if changes.hides:
+                return iter(())
+            if rest:
+                return self._merged(rest, start, end, reverse=reverse, values=values)
+            return self._stored(start, end, reverse=reverse, values=values)
+
+        return overlaid(
+            changes.rows,
+            changes.present(low, high, reverse=reverse) if changes.rows else iter(()),
+            changes.hidden,
+            below,
+            low,
+            high,
+            reverse=reverse,
+            prefix_bytes=0 if rest else len(self.prefix),
+            place_bytes=PLACE_BYTES if self._placed else 0,
+        )
 
 
 def _has_ranges(over: list[WriteBuffer]) -> bool:

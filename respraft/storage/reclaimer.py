@@ -26,11 +26,11 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final
 from zlib import crc32
 
 import msgspec
-from rocksdict import Rdict, ReadOptions, WriteOptions
+from rocksdict import Rdict, WriteOptions
 
 from respraft.storage.dead_rows import ROW_BYTES, Sample, Span, spans_of
 from respraft.storage.reclaim_plan import (
@@ -46,6 +46,7 @@ from respraft.storage.rocksdb import compact
 from respraft.storage.state_batches import PUTS_AT_ONCE, give_way
 from respraft.storage.state_blobs import blob_bytes, blob_count, blob_files, garbage_bytes, moving_options
 from respraft.storage.state_interface import END
+from respraft.storage.state_walk import has_given_up, hasty, uncached
 
 DEAD_ROWS_FILE: Final = "dead-rows"
 
@@ -84,9 +85,6 @@ FLUSHED_FILES_MAX: Final = 20
 
 FREE_BYTES_MIN: Final = 16 << 20
 """Disk space that a compaction leaves free. If it filled the disk, RocksDB would refuse writes."""
-
-RUN_VERSIONS: Final = 16
-"""So many deletions and dead rows in a row are in the way of iterations."""
 
 WEIGHED_ROWS_MAX: Final = 20_000
 WEIGHED_BYTES_MAX: Final = 8 << 20
@@ -152,7 +150,7 @@ class Reclaimer:
         spans: list[Span] = []
         rows = size = 0
         for low, high in ranges:
-            options = _bounded(WEIGHED_ROWS_MAX)
+            options = uncached(hasty(WEIGHED_ROWS_MAX))
             options.set_iterate_upper_bound(high)
             place, before = self._database.iter(options), size
             place.seek(low)
@@ -162,7 +160,7 @@ class Reclaimer:
                 if rows % (4 * PUTS_AT_ONCE) == 0:
                     give_way()
             found = size - before
-            if place.valid() or _has_given_up(place):
+            if place.valid() or has_given_up(place):
                 found = max(found, self._size_with_blobs(low, high))
             if found:
                 spans.append(Span(low, high, found))
@@ -332,9 +330,9 @@ class Reclaimer:
         return compaction
 
     def _begins_run(self, key: bytes) -> bool:
-        place = self._database.iter(_bounded(RUN_VERSIONS))
+        place = self._database.iter(uncached(hasty()))
         place.seek(key)
-        return _has_given_up(place)
+        return has_given_up(place)
 
     def _files(self) -> list[TableFile]:
         return [
@@ -385,19 +383,3 @@ def _space_needed(plan: Plan, in_blobs: int) -> float:
     """
     dead = max(0, sum(span.size for span in plan.ranges) - in_blobs)
     return min(max(0, plan.cost - dead), SPARE_COST_MAX)
-
-
-def _bounded(skipped_max: int) -> ReadOptions:
-    """Return options for an iterator that gives up when a step passes over so many dead rows."""
-    options = ReadOptions()
-    cast(Any, options).fill_cache(False)  # The type stubs lack the argument.
-    options.set_max_skippable_internal_keys(skipped_max)
-    return options
-
-
-def _has_given_up(place: Any) -> bool:
-    try:
-        place.status()
-    except Exception:
-        return True
-    return False

@@ -13,9 +13,8 @@ How it is tuned:
   (`state_batches.py`), and is refused.
 * Without a bloom filter, a get of a missing key searches the whole skip list, and the first SET of every key
   is such a get. So the memtable has a filter over whole keys. Files have filters as well.
-* Iterators have an upper bound. Without one, an iterator at the end of a database would walk through all
-  deleted rows behind it.
-* Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many.
+* Each change notes the rows that it leaves dead, and `reclaimer.py` compacts where they are many. Until
+  then, iterations jump over them (`state_walk.py`).
 * From feature level 3 on, large values go to blob files (`state_blobs.py`).
 
 A worker's changes arrive as one table file, which RocksDB ingests atomically. rocksdict cannot put the
@@ -24,9 +23,6 @@ deletion of a range into such a file. So a change with ranges has three durable 
 1. The file moves into the database's directory, as `INGESTED_FILE`.
 2. One write deletes the ranges, and sets the mark `INGESTING`.
 3. RocksDB ingests the file, which deletes the mark. A start that finds the mark does this first.
-
-The iterators of rocksdict that look like Python's (`items`, `keys`) treat a damaged block as the end of the
-data. So this module uses the lower-level iterator, and checks its status at the end.
 """
 
 import contextlib
@@ -44,7 +40,6 @@ from rocksdict import (
     DBCompressionType,
     IngestExternalFileOptions,
     Options,
-    RdictIter,
     ReadOptions,
     WriteBatch,
     WriteOptions,
@@ -59,7 +54,8 @@ from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
 from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
-from respraft.storage.state_interface import END, StateStore
+from respraft.storage.state_interface import StateStore
+from respraft.storage.state_walk import Walker, uncached
 
 MEMTABLES: Final = 2
 """One receives writes, and the other is being written to a file."""
@@ -146,6 +142,7 @@ class RocksStateStore(StateStore):
                 self._database.set_options({"uncache_aggressiveness": str(UNCACHE_EFFORT)})
         except Exception as error:
             raise StorageFailed(f"cannot open the state database {path}: {error}") from error
+        self._walker = Walker(self._database)
         self._allows_blobs = self._writes_blobs = False
         if not read_only and blob_bytes(self._database):
             self._continue_with_blobs(path)
@@ -203,28 +200,26 @@ class RocksStateStore(StateStore):
         return cast(list[bytes | None], values)
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        place = self._seek(low, high)
-        return _rows_backwards(place, high) if reverse else _rows(place, high)
+        return (self._walker.backwards if reverse else self._walker.forwards)(low, high, values=True)
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        place = self._seek(low, high)
-        return _keys_backwards(place, high) if reverse else _keys(place, high)
+        return (self._walker.backwards if reverse else self._walker.forwards)(low, high, values=False)
 
     def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
         begun: Future[Iterator[tuple[bytes, bytes]]] = Future()
-        begun.set_result(_rows(self._seek(b"", END, fill_cache=False), END))
+        begun.set_result(self._walker.scan())
         return begun
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
         ranges = self.reclaimer.weigh_ranges(cleared)
         with self.reclaimer.writing:
             self._write(puts, puts.values(), cleared)
+        self._walker = Walker(self._database)
         self.reclaimer.note((), ranges)
 
     def survey(self) -> Survey:
         """Return a survey for a change that is not written yet."""
-        options = ReadOptions()
-        cast(Any, options).fill_cache(False)
+        options = uncached(ReadOptions())
         database: Any = self._database
 
         def read(key: bytes, large: bool) -> bytes | None:
@@ -262,6 +257,7 @@ class RocksStateStore(StateStore):
             self._begin_blobs()
         with self.reclaimer.flushing:
             self._write_step(Step(survey.passing(step.rows), step.cleared, step.count, step.size))
+            self._walker = Walker(self._database)
             self.reclaimer.note(survey.samples, ranges)
             self.flush()
 
@@ -328,6 +324,7 @@ class RocksStateStore(StateStore):
             path.unlink()
         except Exception as error:
             raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
+        self._walker = Walker(self._database)
 
     def dead_bytes(self) -> int:
         return self.reclaimer.dead_bytes
@@ -363,18 +360,6 @@ class RocksStateStore(StateStore):
             self.reclaimer.close()
         with contextlib.suppress(Exception):  # `close` also tries to flush, which is no longer possible.
             self._database.close()
-
-    def _seek(self, low: bytes, high: bytes, *, fill_cache: bool = True) -> RdictIter:
-        options = ReadOptions()
-        if not fill_cache:
-            cast(Any, options).fill_cache(fill_cache)  # The type stubs lack the argument.
-        options.set_iterate_upper_bound(high)
-        try:
-            place = self._database.iter(options)
-            place.seek(low)
-        except Exception as error:
-            raise StorageFailed(f"cannot read from the state database: {error}") from error
-        return place
 
 
 def refuse_damage(path: Path) -> None:
@@ -425,59 +410,3 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes:
     tables.set_cache_index_and_filter_blocks(False)
     options.set_block_based_table_factory(tables)
     return options
-
-
-# RocksDB does not copy the upper bound of an iterator. The functions below keep `high` alive while they use
-# the iterator: otherwise Python could reuse its memory, and the iteration would end at the wrong key.
-
-
-def _rows(place: RdictIter, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-    while place.valid():
-        yield place.key(), place.value()
-        place.next()
-    _check(place)
-
-
-def _keys(place: RdictIter, high: bytes) -> Iterator[bytes]:
-    while place.valid():
-        yield place.key()
-        place.next()
-    _check(place)
-
-
-# An iterator cannot have a lower bound: rocksdict 0.3.29 sets the upper bound instead. A step below `low`
-# could walk through any number of deleted rows. So the functions below end at the first key of the range,
-# where the iterator is at first.
-
-
-def _rows_backwards(place: RdictIter, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-    if place.valid():
-        first = place.key()
-        place.seek_to_last()
-        while place.valid():
-            key = place.key()
-            yield key, place.value()
-            if key == first:
-                return
-            place.prev()
-    _check(place)
-
-
-def _keys_backwards(place: RdictIter, high: bytes) -> Iterator[bytes]:
-    if place.valid():
-        first = place.key()
-        place.seek_to_last()
-        while place.valid():
-            key = place.key()
-            yield key
-            if key == first:
-                return
-            place.prev()
-    _check(place)
-
-
-def _check(place: RdictIter) -> None:
-    try:
-        place.status()
-    except Exception as error:
-        raise StorageFailed(f"cannot read from the state database: {error}") from error

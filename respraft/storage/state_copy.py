@@ -2,8 +2,8 @@
 
 import shutil
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, groupby, islice
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby, islice, repeat
 from operator import itemgetter
 from pathlib import Path
 from typing import Final
@@ -12,6 +12,7 @@ from rocksdict import SstFileWriter
 
 from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
+from respraft.storage.key_ranges import KeyRanges, Row, overlaid
 from respraft.storage.state import INGESTING, RocksStateStore, state_options
 from respraft.storage.state_batches import PUTS_AT_ONCE, Step
 from respraft.storage.state_interface import StateStore
@@ -36,48 +37,47 @@ class CopyStateStore(StateStore):
         )
         self._rows: dict[bytes, bytes | None] = {}
         self._order: list[bytes] | None = None  # The sorted keys of `_rows`. None: they must be sorted again.
-        self.cleared: list[tuple[bytes, bytes]] = []
+        self._present: list[bytes] | None = None  # Those of them that are not deleted.
+        self._cleared = KeyRanges()
+        self._hidden = KeyRanges()  # See `overlaid`.
+
+    @property
+    def cleared(self) -> list[tuple[bytes, bytes]]:
         """Ranges in which the rows of the checkpoint are deleted. They are sorted, and do not overlap."""
+        return self._cleared.ranges()
 
     def get(self, key: bytes) -> bytes | None:
         if key in self._rows:
             return self._rows[key]
-        return None if self.cleared and self._is_cleared(key) else self._base.get(key)
+        return None if self._cleared.has(key) else self._base.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         values = self._base.get_many(keys)
-        if self.cleared:
+        if self._cleared:
             values = [
-                None if self._is_cleared(key) else value for key, value in zip(keys, values, strict=True)
+                None if self._cleared.has(key) else value for key, value in zip(keys, values, strict=True)
             ]
         return list(map(self._rows.get, keys, values)) if self._rows else values
 
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        parts = [self._base.iterate(*part, reverse=reverse) for part in self._uncleared(low, high, reverse)]
-        stored = chain.from_iterable(parts)
-        changed = self._changed(low, high, reverse)
-        if not changed:
-            return stored
-        return _merged(stored, map(self._sorted().__getitem__, changed), self._rows, reverse)
+        return self._merged(low, high, reverse=reverse, values=True)
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        if self._changed(low, high, reverse):
-            return (key for key, _ in self.iterate(low, high, reverse=reverse))
-        parts = [self._base.keys(*part, reverse=reverse) for part in self._uncleared(low, high, reverse)]
-        return chain.from_iterable(parts)
+        return map(itemgetter(0), self._merged(low, high, reverse=reverse, values=False))
 
     def write(self, puts: Mapping[bytes, bytes | None], cleared: Sequence[tuple[bytes, bytes]] = ()) -> None:
         self.write_down(Step(iter([(list(puts), list(puts.values()))]), cleared, len(puts), 0))
 
     def write_down(self, step: Step) -> None:
-        rows = dict(self._rows)  # Iterators keep the old one.
+        rows, order = dict(self._rows), self._sorted()  # Iterators keep the old one.
         for low, high in step.cleared:
-            for place in self._changed(low, high, reverse=False):
-                rows.pop(self._sorted()[place], None)
+            self._cleared.add(low, high)
+            for key in order[bisect_left(order, low) : bisect_left(order, high)]:
+                rows.pop(key, None)
         for keys, values in step.rows:
             rows.update(zip(keys, values, strict=True))
-        self._rows, self._order = rows, None
-        self.cleared = _united([*self.cleared, *step.cleared])
+        self._rows, self._order, self._present = rows, None, None
+        self._hidden = KeyRanges(self.cleared)
 
     def flush(self) -> None:
         """Do nothing: the changes stay in memory."""
@@ -127,61 +127,21 @@ class CopyStateStore(StateStore):
                 survey.look_at(keys, list(map(self._rows.__getitem__, keys)))
         return survey.samples
 
-    def _is_cleared(self, key: bytes) -> bool:
-        place = bisect_left(self.cleared, (key + b"\0",))
-        return place > 0 and key < self.cleared[place - 1][1]
+    def _merged(self, low: bytes, high: bytes, *, reverse: bool, values: bool) -> Iterator[Row]:
+        def below(start: bytes, end: bytes | None) -> Iterator[Row]:
+            if values:
+                return self._base.iterate(start, end or high, reverse=reverse)
+            return zip(self._base.keys(start, end or high, reverse=reverse), repeat(b""))
 
-    def _uncleared(self, low: bytes, high: bytes, reverse: bool) -> list[tuple[bytes, bytes]]:
-        """Return the parts of a range in which the rows of the checkpoint count."""
-        parts = []
-        for place in range(max(0, bisect_left(self.cleared, (low,)) - 1), len(self.cleared)):
-            begin, end = self.cleared[place]
-            if begin >= high:
-                break
-            if low < begin:
-                parts.append((low, begin))
-            low = max(low, end)
-        if low < high:
-            parts.append((low, high))
-        return parts[::-1] if reverse else parts
+        if not (self._rows or self._cleared):
+            return below(low, high)
+        if self._present is None:
+            self._present = [key for key in self._sorted() if self._rows[key] is not None]
+        places = range(bisect_left(self._present, low), bisect_left(self._present, high))
+        present = map(self._present.__getitem__, places[::-1] if reverse else places)
+        return overlaid(self._rows, present, self._hidden, below, low, high, reverse=reverse)
 
     def _sorted(self) -> list[bytes]:
         if self._order is None:
             self._order = sorted(self._rows)
         return self._order
-
-    def _changed(self, low: bytes, high: bytes, reverse: bool) -> range:
-        """Return where `_sorted` has the keys of a range."""
-        places = range(bisect_left(self._sorted(), low), bisect_left(self._sorted(), high))
-        return places[::-1] if reverse else places
-
-
-def _united(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    united: list[tuple[bytes, bytes]] = []
-    for low, high in sorted(ranges):
-        if united and low <= united[-1][1]:
-            united[-1] = united[-1][0], max(united[-1][1], high)
-        elif low < high:
-            united.append((low, high))
-    return united
-
-
-def _merged(
-    stored: Iterator[tuple[bytes, bytes]],
-    changed: Iterable[bytes],
-    rows: dict[bytes, bytes | None],
-    reverse: bool,
-) -> Iterator[tuple[bytes, bytes]]:
-    """Yield the stored rows, with the changed ones in their places."""
-    row = next(stored, None)
-    for key in changed:
-        while row is not None and (row[0] >= key if reverse else row[0] <= key):
-            if row[0] != key:
-                yield row
-            row = next(stored, None)
-        value = rows[key]
-        if value is not None:
-            yield key, value
-    if row is not None:
-        yield row
-        yield from stored

@@ -49,12 +49,12 @@ class StateStore(Protocol):
     def iterate(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows with low <= key < high, in the order of their keys or in the reverse order.
 
-        The iterator shows the rows as they are during this call, and no later writes.
+        It may show a later write, or not. `begin_scan` shows the rows of one moment.
         """
         ...
 
     def keys(self, low: bytes, high: bytes, *, reverse: bool = False) -> Iterator[bytes]:
-        """Yield the keys of `iterate`. The iterator is valid until the next write."""
+        """Yield the keys of `iterate`."""
         ...
 
     def begin_scan(self) -> "Future[Iterator[tuple[bytes, bytes]]]":

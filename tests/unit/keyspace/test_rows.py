@@ -7,11 +7,13 @@ from itertools import chain, islice
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from respraft.keyspace.record import placed
 from respraft.keyspace.rows import Journal, Rows, Tally, end_of, undo
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
+from respraft.storage import key_ranges
+from respraft.storage.key_ranges import RUN_ROWS_MIN
 from respraft.storage.state_memory import MemoryStateStore
 
 PREFIX = b"p\xff"
@@ -35,6 +37,13 @@ class RowsMachine(RuleBasedStateMachine):
         self.committed: dict[bytes, bytes] = {}
         self.used: set[bytes] = set()
         self.on_way: list[tuple[StoreWrite, WriteBuffer]] = []
+
+    @initialize(run=st.sampled_from([1, 1, 2]))
+    def remember_short_runs(self, run: int) -> None:
+        key_ranges.RUN_ROWS_MIN = run
+
+    def teardown(self) -> None:
+        key_ranges.RUN_ROWS_MIN = RUN_ROWS_MIN
 
     def ordered(self, key: bytes) -> bytes:
         """Return what decides the place of a key in iterations."""
@@ -281,16 +290,61 @@ def test_a_deleted_row_of_the_store_is_written_as_deleted() -> None:
     assert rows.hand_over(StoreWrite()).rows == {b"key": None}
 
 
+class CountingStore(MemoryStateStore):
+    """Counts the rows that iterations read, and the iterations."""
+
+    steps = 0
+
+    def keys(self, low, high, *, reverse=False):
+        self.steps += 1
+        for key in super().keys(low, high, reverse=reverse):
+            self.steps += 1
+            yield key
+
+
+def _filled(count: int) -> tuple[CountingStore, Rows, Journal]:
+    store, journal = CountingStore(), []
+    store.write({b"e%04d" % number: b"" for number in range(count)})
+    return store, Rows(store, b"e", Tally(), journal), journal
+
+
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_queue_passes_over_each_deleted_row_once(reverse: bool) -> None:
-    store = MemoryStateStore()
-    store.write({b"e%03d" % number: b"" for number in range(200)})
-    rows = Rows(store, b"e", Tally(), [])
-    for _ in range(200):
+def test_a_queue_passes_over_few_deleted_rows(reverse: bool) -> None:
+    store, rows, _ = _filled(500)
+    for _ in range(500):
         rows.delete(next(rows.keys(reverse=reverse)))
-    assert rows.budget.passed == 199
-    rows.put(b"100", b"", new=True)
-    assert list(rows.keys(reverse=reverse)) == [b"100"]
+    assert store.steps < 500 * (RUN_ROWS_MIN + 2)
+    rows.put(b"0100", b"", new=True)
+    assert list(rows.keys(reverse=reverse)) == [b"0100"]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize("meanwhile", ["nothing", "hand-over", "new rows", "undo"])
+def test_deleted_rows_between_others_are_passed_once(reverse: bool, meanwhile: str) -> None:
+    store, rows, journal = _filled(5000)
+    rows.delete_all([b"%04d" % number for number in range(5000) if number % 500])
+    assert len(list(rows.keys())) == 10
+    journal.clear()
+    if meanwhile == "hand-over":
+        rows.hand_over(StoreWrite())
+    elif meanwhile == "new rows":
+        rows.create_many([b"0001", b"0002x"], [b"", b""])
+        rows.delete_many([b"0001", b"0002x"])
+    elif meanwhile == "undo":
+        rows.delete(b"0500")
+        assert len(list(rows.keys())) == 9
+        undo(journal)
+    store.steps = 0
+    assert len(list(rows.keys(reverse=reverse))) == 10
+    assert store.steps <= 20
+
+
+def test_iterations_that_begin_ever_earlier_pass_each_deleted_row_once() -> None:
+    store, rows, _ = _filled(5000)
+    rows.delete_all([b"%04d" % number for number in range(4999)])
+    for number in range(4900, 0, -100):
+        assert next(rows.keys(b"%04d" % number)) == b"4999"
+    assert store.steps < 5200
 
 
 def test_a_map_is_idle_once_everything_is_written() -> None:

@@ -150,13 +150,11 @@ def test_an_iteration_in_reverse_may_end_early(disk: Disk) -> None:
     assert [next(keys) for _ in range(3)] == [b"149", b"148", b"147"]
 
 
-def test_an_iteration_shows_no_later_writes(disk: Disk) -> None:
+def test_a_scan_shows_no_later_writes(disk: Disk) -> None:
     disk.store.write({b"a": b"1", b"b": b"1"})
-    rows = disk.store.iterate(LOW, HIGH)
-    backwards = disk.store.iterate(LOW, HIGH, reverse=True)
+    rows = disk.store.begin_scan().result()
     disk.store.write({b"b": b"2", b"c": b"2", b"a": None})
     assert list(rows) == [(b"a", b"1"), (b"b", b"1")]
-    assert list(backwards) == [(b"b", b"1"), (b"a", b"1")]
 
 
 def test_an_iteration_keeps_its_bound_in_memory(disk: Disk) -> None:
