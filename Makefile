@@ -108,7 +108,7 @@ overload: $(COMPILED)/.installed $(INSTALLED_TEST) ## Flood three nodes with req
 attack: overload
 
 costly: $(COMPILED)/.installed $(INSTALLED_TEST) ## Find commands that take longer than their charge. ARGS="--only zrank"
-	$(RUN_COMPILED) $(BIN)/python -m tests.overload.costly $(ARGS)
+	$(RUN_COMPILED) $(BIN)/python -m tests.costly $(ARGS)
 
 applications: $(INSTALLED_APPLICATIONS) ## Run Celery, RQ and other applications on three nodes. ARGS="-k celery" selects some
 	ALL_APPLICATIONS=1 $(BIN)/python -m pytest $(PARALLEL) -o faulthandler_timeout=3600 tests/compat/applications $(ARGS)

@@ -168,6 +168,10 @@ class Compat(_Level3):
         self.charges_lua_operands: Final = level >= 4
         """A script pays for each step whose time grows with its operands (`lua/sandbox/limits.lua`). Errors
         name its local variables as in Redis."""
+        self.counts_steps: Final = level >= 4
+        """The steps of a command have a limit, and count for its entry (`keyspace/budget.py`)."""
+        self.drops_pending_in_bulk: Final = level >= 4
+        """XGROUP DESTROY and DELCONSUMER delete many pending entries as ranges."""
 
     def has_commands_of(self, level: int) -> bool:
         """Tell whether a command exists whose definition names this level."""

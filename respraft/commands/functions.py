@@ -13,6 +13,7 @@ import msgspec
 
 from respraft.engine.charges import spend_on_code
 from respraft.engine.context import Context
+from respraft.engine.costs import LIBRARY_STEPS
 from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
@@ -253,6 +254,7 @@ def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
             raise ReplyError("ERR", f"Library '{quoted(name)}' already exists")
         _delete(ctx, name)
     spend_on_code(ctx, code)
+    ctx.budget.step(LIBRARY_STEPS)
     library = ctx.executor.scripting.load_library(code)
     functions = [(each.name, each.description, list(each.flags)) for each in library.functions]
     for function, _, flags in functions:

@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import Final
 
 from respraft.commands.keys import remove_all, scan_elements
-from respraft.engine.charges import spend_on_draws
+from respraft.engine.charges import spend_on_digits, spend_on_draws
 from respraft.engine.context import Context
 from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
@@ -142,12 +142,14 @@ def hincrby(ctx: Context, args: Args) -> int:
 @command("HINCRBYFLOAT", arity=4, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=12)
 def hincrbyfloat(ctx: Context, args: Args) -> bytes:
     """Add to a number; return the sum. The TTL of the field stays."""
+    spend_on_digits(ctx, args[3])
     increment = parse_long_double(args[3])
     if increment is None:
         raise ReplyError("ERR", "value is NaN or Infinity")
     ctx.spend(FLOAT_ELEMENTS)
     changed = ctx.open(Hash, args[1])
     value = changed.get(args[2])
+    spend_on_digits(ctx, value)
     try:
         total = add_long_doubles(Fraction(0) if value is None else parse_long_double(value), increment)
     except ReplyError:

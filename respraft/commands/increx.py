@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, remove_ttl
 from respraft.engine.arguments import parse_from
+from respraft.engine.charges import spend_on_digits
 from respraft.engine.context import Context
 from respraft.engine.costs import FLOAT_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
@@ -58,6 +59,7 @@ def increx(ctx: Context, args: Args) -> list[Reply]:
     key, request = args[1], _parse(ctx, args)
     is_float = b"BYFLOAT" in request.given
     stored = ctx.get_string(key)
+    spend_on_digits(ctx, stored)
     old = 0 if stored is None else _parse_stored(stored, is_float=is_float)
     total = _add(old, request.increment, is_float=is_float)
     new = min(max(total, request.lower), request.upper)
@@ -132,6 +134,7 @@ def _parse(ctx: Context, args: Args) -> _Request:
         options[option] = value
         if option == b"BYFLOAT":
             ctx.spend(3 * FLOAT_ELEMENTS)  # Two sums, and two bounds.
+        spend_on_digits(ctx, value)
         if option in (b"BYINT", b"BYFLOAT"):
             increment = _parse_number(value, "Increment", is_float=option == b"BYFLOAT")
             if _is_infinite(increment):

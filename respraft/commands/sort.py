@@ -158,6 +158,7 @@ def _number(value: bytes | None) -> float:
 
 def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[bytes | None]:
     """Yield the value of the key, or of the field `key->field`, that a pattern names for each element."""
+    ctx.budget.step(len(elements))
     if pattern == _ELEMENT:
         yield from elements
         return

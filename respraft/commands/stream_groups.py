@@ -94,8 +94,10 @@ def xgroup_destroy(ctx: Context, args: Args) -> int:
     group = _existing_stream(ctx, args[2]).group(args[3])
     if group is None:
         return 0
-    ctx.spend(group.pending * _work_of_removal(group) + group.consumers)
-    group.delete()
+    in_bulk = ctx.compat.drops_pending_in_bulk
+    if not in_bulk:  # Otherwise its steps count.
+        ctx.spend(group.pending * _work_of_removal(group) + group.consumers)
+    group.delete(in_bulk=in_bulk)
     ctx.notify(STREAM_EVENT, "xgroup-destroy", args[2])
     return 1
 
@@ -118,8 +120,10 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> int:
     consumer = group.consumer(args[4])
     if consumer is None:
         return 0
-    ctx.spend(consumer.pending * _work_of_removal(group))
-    group.delete_consumer(consumer)
+    in_bulk = ctx.compat.drops_pending_in_bulk
+    if not in_bulk or consumer.pending < group.pending:
+        ctx.spend(consumer.pending * _work_of_removal(group))
+    group.delete_consumer(consumer, in_bulk=in_bulk)
     group.save()
     ctx.notify(STREAM_EVENT, "xgroup-delconsumer", args[2])
     return consumer.pending

@@ -18,6 +18,7 @@ from respraft.commands.string_batches import (
 )
 from respraft.commands.string_conditions import meets
 from respraft.engine.arguments import parse_from
+from respraft.engine.charges import spend_on_digits
 from respraft.engine.context import Context
 from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
 from respraft.engine.definition import (
@@ -308,6 +309,8 @@ def incrbyfloat(ctx: Context, args: Args) -> bytes:
     """Add to a number with a fraction; return the sum."""
     ctx.spend(FLOAT_ELEMENTS)
     stored = ctx.get_string(args[1])
+    spend_on_digits(ctx, stored)
+    spend_on_digits(ctx, args[2])
     value = Fraction(0) if stored is None else parse_long_double(stored)
     total = add_long_doubles(value, parse_long_double(args[2]))
     if total is None:

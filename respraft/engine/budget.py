@@ -21,6 +21,9 @@ A client's command has one of three sets of limits:
 What a write is charged decides its reply, and where its entry ends. So it is the same on every node, and a
 different charge or limit needs a new switch in `compat.py`. Reads run on one node, and never charge a write.
 
+Steps are a second measure of work. A command has done the larger of its elements and its steps. They never
+make a single command fail.
+
 Two counters lie in `keyspace/`, where the bytes pass: `RowBudget` and `Keyspace.written_bytes`. They are
 parts of `Budget`, which alone begins, ends and rewinds them.
 """
@@ -32,6 +35,7 @@ from respraft.engine.costs import (
     KEPT_BYTES_PER_ELEMENT,
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
+    STEPS_PER_ELEMENT,
     UNITS_PER_ELEMENT,
 )
 from respraft.keyspace.budget import RowCharges
@@ -253,6 +257,7 @@ class Budget:
         size = self._bytes_max - self._bytes_left
         if self.counts_rows and not has_batch:
             size += self._reply_bytes + self._rows.used
+            work = max(work, self.work_of_steps)
         self._entry_work -= work + self._more_work + self._script_work
         self._entry_bytes -= size
         if self.needs_worker:  # It has taken as long as a full entry, whatever it was charged.
@@ -268,12 +273,14 @@ class Budget:
         self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, first_try, returns_data)
         if self._reads_are_spare and self.may_be_long:
             self.work_max = self._work_left = SPARE_READ_BYTES // READ_ELEMENT_BYTES
+            self._limit_steps()
 
     def end_read(self) -> bool:
         """Charge the entry or the turn for a read. Return whether the read was heavy."""
         rows = self._rows
         rows.end()
-        looked_at = self.bytes_used + (self.work_used + self._more_work) * READ_ELEMENT_BYTES
+        work = max(self.work_used + self._more_work, self.work_of_steps)
+        looked_at = self.bytes_used + work * READ_ELEMENT_BYTES
         built = max(self._reply_bytes, rows.used)
         self._entry_read_bytes -= looked_at
         self._entry_reply_bytes -= built
@@ -306,10 +313,16 @@ class Budget:
         self.work_max = self._work_left = work_max
         self._bytes_max = self._bytes_left = bytes_max
         self._rows.begin(bytes_max if self.counts_rows and not self.is_unlimited else 0)
-        if self.is_unlimited:
+        if self.is_first_try:
+            self._limit_steps()
+        elif self.is_unlimited:
             self.work_max = self._work_left = self._units_left = _UNLIMITED
             self._written_max = self._keyspace.written_bytes + COMMAND_BYTES_MAX
             self._limit_bytes(returns_data)
+
+    def _limit_steps(self) -> None:
+        if self.compat.counts_steps and not self.is_unlimited:
+            self._rows.steps_max = self.work_max * STEPS_PER_ELEMENT
 
     def _limit_bytes(self, returns_data: bool) -> None:
         """Set the limits for bytes of one command in a worker, which may be a nested one."""
@@ -320,6 +333,11 @@ class Budget:
     def work_used(self) -> int:
         """Elements that the client's command has touched."""
         return self.work_max - self._work_left
+
+    @property
+    def work_of_steps(self) -> int:
+        """Elements for which the steps of the client's command count."""
+        return self._rows.steps // STEPS_PER_ELEMENT if self.compat.counts_steps else 0
 
     @property
     def bytes_used(self) -> int:
@@ -355,6 +373,9 @@ class Budget:
 
     def over_rows(self, limit: int) -> Exception:
         """Return what takes the place of OverBudget."""
+        if self._rows.steps > self._rows.steps_max:
+            self._work_left = -1
+            return self._too_much_work()
         is_final = self._has_final_bytes and self._rows.held > self._bytes_max
         return self.give_up() if self.is_first_try and not is_final else self.exhaust(limit)
 
@@ -374,8 +395,15 @@ class Budget:
         """Charge work; raise NeedsWorker or ReplyError past the limit."""
         self._work_left -= elements
         if self._work_left < 0:
-            text = f"command needs too much work, more than {self.work_max} keys or elements"
-            raise self.too_much(ReplyError("ERR", text))
+            raise self._too_much_work()
+
+    def _too_much_work(self) -> Exception:
+        text = f"command needs too much work, more than {self.work_max} keys or elements"
+        return self.too_much(ReplyError("ERR", text))
+
+    def step(self, count: int) -> None:
+        """Charge work that is not among the elements of earlier feature levels (`RowBudget.step`)."""
+        self._rows.step(count)
 
     def expect(self, elements: int) -> None:
         """End a first try at once if the command is going to spend more than it has left. Charge nothing."""
@@ -445,7 +473,9 @@ class Budget:
             self._begin_unlimited(returns_data)
         elif self._is_write and self._keyspace.written_bytes > self._written_max:
             raise self.give_up() if self.is_first_try else self.exhaust(ENTRY_BYTES_MAX)
-        self.is_nested = True
+        if not self.is_nested:
+            self.is_nested = True
+            self._limit_steps()
         self._rows.held = self._reserved = 0  # The earlier nested commands have freed theirs.
         if weight and self.compat.charges_weights:
             self.spend(weight)

@@ -1,9 +1,13 @@
 """Charges that several commands share. `costs.py` has their weights."""
 
+import re
+from typing import Final
+
 from respraft.engine.context import Context
 from respraft.engine.costs import (
     CODE_BYTES_PER_ELEMENT,
     CODE_ELEMENTS_MAX,
+    DIGITS_PER_STEP,
     DRAW_ELEMENTS,
     FIRST_DRAW_ELEMENTS,
     NEXT_DRAW_ELEMENTS,
@@ -17,6 +21,10 @@ from respraft.engine.costs import (
 from respraft.keyspace.collection import Value
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream
+
+_EXPONENT: Final = re.compile(rb"[eEpP][+-]?0*+([0-9]{1,5})")
+_DIGITS_MAX: Final = 5120
+"""A longer number is refused, and so is one with a larger decimal exponent."""
 
 
 def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
@@ -57,6 +65,14 @@ def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
     ctx.spend(work_of_draws(count, size, has_rows=has_rows))
     if has_rows:
         ctx.budget.spend_more(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size))
+
+
+def spend_on_digits(ctx: Context, text: bytes | None) -> None:
+    """Charge the work for computing with a number, which grows with its digits and its exponent."""
+    if text is not None and len(text) <= _DIGITS_MAX:
+        exponent = _EXPONENT.search(text)
+        digits = len(text) + (int(exponent[1]) if exponent else 0)
+        ctx.budget.step(min(digits, _DIGITS_MAX) // DIGITS_PER_STEP)
 
 
 def spend_on_code(ctx: Context, code: bytes) -> None:

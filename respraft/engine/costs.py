@@ -4,7 +4,7 @@ Work is counted in elements. A weight says for how many elements an operation co
 definition is the weight of one call. The weights are part of the replicated behaviour: a change needs a
 switch in `compat.py`.
 
-A script or a transaction can repeat an operation until its limit for work. `python -m tests.overload.costly`
+A script or a transaction can repeat an operation until its limit for work. `make costly`
 measures how long that takes.
 """
 
@@ -14,6 +14,9 @@ from typing import Final
 
 UNITS_PER_ELEMENT: Final = 10
 """Units of a script (`lua/interpreter.py`) that take as long as one element."""
+
+STEPS_PER_ELEMENT: Final = 4
+"""Steps (`keyspace/budget.py`) that a command may make for each element of its limit for work."""
 
 NAME_BYTES_PER_UNIT: Final = 64
 """Bytes of a command's name for which a script pays one unit. The sandbox charges only long arguments."""
@@ -31,7 +34,7 @@ READ_ELEMENT_BYTES: Final = 256
 PATTERN_BYTES_PER_ELEMENT: Final = 2
 """Bytes of a glob pattern that are compiled in the time of one element."""
 
-STEPS_PER_ELEMENT: Final = 2048
+GLOB_STEPS_PER_ELEMENT: Final = 2048
 """Steps of a glob search that take as long as one element."""
 
 KEPT_BYTES_PER_ELEMENT: Final = 16 << 10
@@ -58,6 +61,9 @@ RETURNING_DATA: Final = frozenset(
 FLOAT_ELEMENTS: Final = 20
 """The work of adding to a number with a fraction, with 64 bits of mantissa."""
 
+DIGITS_PER_STEP: Final = 4
+"""Digits of such a number that take as long as one step. An exponent counts for as many as it stands for."""
+
 CHANGE_ELEMENTS: Final = 4
 """The work of changing a part of a string."""
 
@@ -77,6 +83,9 @@ for work, and not the error that says how long it may be."""
 LONG_CODE_BYTES: Final = 64 << 10
 """The compilation of a longer script counts at each call. A node keeps few of these scripts compiled, and
 each node may keep others."""
+
+LIBRARY_STEPS: Final = 300
+"""For loading a library, besides compiling it."""
 
 RESTORED_ELEMENTS: Final = 3
 """The work of restoring one element, besides reading it."""

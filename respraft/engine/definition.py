@@ -284,7 +284,7 @@ def command(
         level: Feature level of the cluster from which the command may be used.
         earlier_arity: For a command that gets more arguments at `level`: its arity below that level.
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it has a
-            batch function. `python -m tests.overload.costly` measures whether it is enough.
+            batch function. `make costly` measures whether it is enough.
         work_each: What each argument beyond the least number adds to it.
         batch: Runs many calls of the command at once: see `BatchFunction`.
         waits: For commands that wait for a key.

@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from respraft.engine.costs import PATTERN_BYTES_PER_ELEMENT, STEPS_PER_ELEMENT
+from respraft.engine.costs import GLOB_STEPS_PER_ELEMENT, PATTERN_BYTES_PER_ELEMENT
 from respraft.resp.errors import ReplyError
 
 PATTERN_BYTES_MAX: Final = 16 * 1024
@@ -62,8 +62,8 @@ def compile_glob(
         nonlocal steps_left
         steps = len(key) * matcher.steps_per_byte
         steps_left -= steps
-        if steps > STEPS_PER_ELEMENT and spend is not None:
-            spend(steps // STEPS_PER_ELEMENT)
+        if steps > GLOB_STEPS_PER_ELEMENT and spend is not None:
+            spend(steps // GLOB_STEPS_PER_ELEMENT)
         if steps_left < 0 and has_limit:
             raise ReplyError("ERR", "pattern takes too many steps on the keys of this database")
         return matcher.matches(key)
@@ -83,7 +83,7 @@ def compile_filter(pattern: bytes, spend: Callable[[int], None]) -> Callable[[li
     matcher = PatternMatcher(pattern)
 
     def select(keys: list[bytes]) -> list[bytes]:
-        spend(sum(map(len, keys)) * matcher.steps_per_byte // STEPS_PER_ELEMENT)
+        spend(sum(map(len, keys)) * matcher.steps_per_byte // GLOB_STEPS_PER_ELEMENT)
         return matcher.select(keys)
 
     return select

@@ -1,8 +1,12 @@
-"""The bytes that one command may use in rows: those of collections and large strings, and keys in iterations.
+"""What one command may do with rows: those of collections and large strings, and keys in iterations.
 
     held       read to be kept in memory: the elements of a range, the sources of a union
     stored     written, so that they stay in memory until a flush
     touched    copied or searched, also if they are dropped at once. This bounds the time
+    steps      rows and packed elements that are read or written, whatever their size
+
+Commands charge their work in advance, by the elements that they expect to touch. Steps are counted where the
+rows pass, so they also bound a command that expects too few, or a new one that charges nothing.
 
 `RowBudget` is a part of `Budget` (`engine/budget.py`), which sets its limit for each command.
 `Rows` charges what is iterated and written, so commands need no line of their own. Who keeps the result of
@@ -28,13 +32,19 @@ GETBIT on one large string count its bytes once."""
 TOUCHED_PER_HELD: Final = 8
 """A command may touch so many times the bytes that it may hold."""
 
-RowCharges: TypeAlias = tuple[int, int, int, int]
+SEEK_STEPS: Final = 8
+WRITE_STEPS: Final = 2
+"""For beginning an iteration over a collection, and for writing a row. Reading a row is one step."""
+
+NO_STEPS_MAX: Final = 1 << 60
+
+RowCharges: TypeAlias = tuple[int, int, int, int, int]
 """What `RowBudget.mark` returns."""
 
 
 class OverBudget(Exception):
-    """The command needs more bytes than it may use. Command functions let it pass. Its argument is the
-    limit."""
+    """The command needs more bytes or steps than it may use. Command functions let it pass. Its argument is
+    the limit."""
 
 
 class RowBudget:
@@ -47,6 +57,8 @@ class RowBudget:
         "held",
         "held_max",
         "pinned_bytes",
+        "steps",
+        "steps_max",
         "stored",
         "touched",
     )
@@ -58,6 +70,8 @@ class RowBudget:
         """0: there is no limit. In a worker, this is the only one."""
         self.stored = 0
         self.touched = 0
+        self.steps = 0
+        self.steps_max = NO_STEPS_MAX
         self.pinned_bytes = 0
         self._bytes_max = 0
         self._pinned: dict[tuple[bytes, bytes], int] = {}  # Sizes by prefix and key.
@@ -66,13 +80,15 @@ class RowBudget:
     def begin(self, bytes_max: int) -> None:
         """Begin a command that may hold so many bytes, and store as many. 0: there is no limit."""
         self._bytes_max = self.held_max = bytes_max
-        self.held = self.stored = self.touched = 0
+        self.held = self.stored = self.touched = self.steps = 0
+        self.steps_max = NO_STEPS_MAX
         if self._written:
             self._written = {}
 
     def end(self) -> None:
         """Lift the limit. The charges stay as they are."""
         self._bytes_max = self.held_max = 0
+        self.steps_max = NO_STEPS_MAX
 
     def unpin(self) -> None:
         """Forget the large rows that earlier commands have got."""
@@ -83,6 +99,12 @@ class RowBudget:
     def used(self) -> int:
         """Return what the command counts for in its log entry, or in its turn of reads."""
         return self.stored + self.touched // TOUCHED_PER_HELD
+
+    def step(self, count: int) -> None:
+        """Charge steps."""
+        self.steps += count
+        if self.steps > self.steps_max:
+            raise OverBudget(self.steps_max)
 
     def hold(self, size: int) -> None:
         """Charge bytes that stay in memory until the command ends."""
@@ -119,6 +141,7 @@ class RowBudget:
         A row that is overwritten again and again is stored once, and again whenever it has doubled: the
         journal keeps few copies of it.
         """
+        self.step(WRITE_STEPS)
         if not self._bytes_max:
             self.stored += size
             return
@@ -137,11 +160,11 @@ class RowBudget:
 
     def mark(self) -> RowCharges:
         """Return the charges so far, for `rewind`."""
-        return self.stored, self.touched, len(self._pinned), len(self._written)
+        return self.stored, self.touched, self.steps, len(self._pinned), len(self._written)
 
     def rewind(self, mark: RowCharges) -> None:
         """Take back the charges since a mark, because a part of the command runs again on this node."""
-        self.stored, self.touched, pinned, written = mark
+        self.stored, self.touched, self.steps, pinned, written = mark
         while len(self._pinned) > pinned:
             self.pinned_bytes -= self._pinned.popitem()[1]
         while len(self._written) > written:

@@ -269,6 +269,7 @@ class Hash(Value):
             return [part for item in self.items() for part in item]
         flat = packed_pairs.flat(self._packed)
         if self.first_expiry != NEVER:
+            self._database.budget.step(len(flat) // 2)
             if self._flags == _LISTPACKEX:
                 flat = _by_expire_time(flat)
             flat[1::2] = [value[_EXPIRY_BYTES:] for value in flat[1::2]]
@@ -419,6 +420,7 @@ class Hash(Value):
         if self.first_expiry == NEVER:
             return {}
         flat = packed_pairs.flat(self._packed)
+        self._database.budget.step(len(flat) // 2)
         expiries = {
             field: int.from_bytes(value[:_EXPIRY_BYTES], "big")
             for field, value in zip(flat[::2], flat[1::2], strict=True)
@@ -427,6 +429,7 @@ class Hash(Value):
 
     def _fill(self, fields: dict[bytes, bytes], expiries: dict[bytes, int]) -> None:
         """Replace everything, packed if it is small enough."""
+        self._database.budget.step(len(fields))
         self._check_order()
         self.first_expiry = min(expiries.values(), default=NEVER)
         size = sum(map(len, fields)) + sum(map(len, fields.values()))

@@ -26,7 +26,7 @@ from itertools import repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
-from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
+from respraft.keyspace.budget import LARGE_ROW_BYTES, SEEK_STEPS, SMALL_ROW_BYTES, WRITE_STEPS, RowBudget
 from respraft.keyspace.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.row_cache import RowCache
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
@@ -273,6 +273,8 @@ class Rows:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row; None if there is no such row."""
+        if self._collection:
+            self.budget.step(1)
         value = self._recent.rows.get(key, UNKNOWN)
         if value is UNKNOWN:
             value = self._find_below(key)
@@ -289,8 +291,10 @@ class Rows:
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """Return the value of each row, in order. The store is asked once for all of them.
 
-        Nothing is charged. The caller knows that the rows are small together.
+        No bytes are charged. The caller knows that the rows are small together.
         """
+        if self._collection:
+            self.budget.step(len(keys))
         values = list(map(self._recent.rows.get, keys, repeat(UNKNOWN)))
         missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
         if not missing:
@@ -385,12 +389,14 @@ class Rows:
         """Create rows of a collection that are not there, as the caller knows."""
         if not keys:
             return
+        self.budget.step(len(keys))
         self.budget.write(self.prefix, b"", sum(map(len, keys)) + sum(map(len, values)), new=True)
         self._begin_changes(keys)
         self.create_many(keys, values)
 
     def delete_all(self, keys: list[bytes]) -> None:
         """Delete rows of a collection that are there, as the caller knows."""
+        self.budget.step(WRITE_STEPS * len(keys))
         for key in keys:
             if len(key) > SMALL_ROW_BYTES:
                 self.budget.write(self.prefix, key, len(key), new=False)
@@ -465,15 +471,13 @@ class Rows:
 
         The map must not change while this goes on: collect the keys first.
         """
-        rows = self._merged(self._not_written(), low, high, reverse=reverse, values=True)
-        return _charged_items(rows, self.budget, held=held)
+        return _charged_items(self._iterate(low, high, reverse=reverse, values=True), self.budget, held=held)
 
     def keys(
         self, low: bytes = b"", high: bytes | None = None, *, reverse: bool = False, held: bool = True
     ) -> Iterator[bytes]:
         """Yield the keys that `items` would yield, without reading values."""
-        rows = self._merged(self._not_written(), low, high, reverse=reverse, values=False)
-        return _charged_keys(rows, self.budget, held=held)
+        return _charged_keys(self._iterate(low, high, reverse=reverse, values=False), self.budget, held=held)
 
     def undo_change(self, key: bytes, before: bytes | None, *, created: bool) -> None:
         """Undo one change."""
@@ -717,22 +721,24 @@ class Rows:
             return self._store.iterate(low, high, reverse=reverse)
         return zip(self._store.keys(low, high, reverse=reverse), repeat(b""))
 
-    def _not_written(self) -> list[WriteBuffer]:
-        """Return the recent changes and the others that count, newest first.
+    def _iterate(self, low: bytes, high: bytes | None, *, reverse: bool, values: bool) -> Iterator[Row]:
+        """Merge the unwritten changes with the rows of the store. Without `values`, these are empty.
 
         Written changes count too if they are a whole collection: they are faster to iterate than the store.
         """
+        if self._collection:  # Nodes differ in when they look into the expiry index.
+            self.budget.step(SEEK_STEPS)
         over = [self._recent]
         for changes in self._below:
             if over[-1].hides or (changes.write.done and not (changes.hides and self._collection)):
                 break
             over.append(changes)
-        return over
+        return self._merged(over, low, high, reverse=reverse, values=values)
 
     def _merged(
         self, over: list[WriteBuffer], low: bytes, high: bytes | None, *, reverse: bool, values: bool
     ) -> Iterator[Row]:
-        """Merge changes with the rows of the store. Without `values`, those of the store are empty."""
+        """`over` has the changes, newest first."""
         changes, rest = over[0], over[1:]
 
         def below(start: bytes, end: bytes | None) -> Iterator[Row]:
@@ -763,6 +769,7 @@ def _charged_items(
     items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool
 ) -> Iterator[tuple[bytes, bytes]]:
     for item in items:
+        budget.step(1)
         if held:
             budget.hold(len(item[0]) + len(item[1]))
         else:
@@ -772,6 +779,7 @@ def _charged_items(
 
 def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool) -> Iterator[bytes]:
     for key, _ in items:  # Only rows in memory come with their value, so it must not count.
+        budget.step(1)
         if held:
             budget.hold(len(key))
         else:

@@ -295,6 +295,7 @@ class Set(Value):
 
     def _fill(self, members: list[bytes]) -> None:
         """Replace everything, packed if it is small. The flags stay."""
+        self._database.budget.step(len(members))
         self.collection = 0
         if self._flags == _INTSET:
             if len(members) <= PACKED_INTEGERS_MAX:

@@ -21,7 +21,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from respraft.keyspace.rows import Rows, end_of
+from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows, end_of
 from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, time_at
 from respraft.keyspace.unix_time import UnixTime
 
@@ -180,14 +180,13 @@ class Group:
         )
         self._rows.put(_GROUPS + self.name, stored if self._times is None else stored + self._times.encode())
 
-    def delete(self) -> None:
-        """Delete the group with its consumers and pending entries."""
+    def delete(self, *, in_bulk: bool = False) -> None:
+        """Delete the group with its consumers and pending entries. `in_bulk`: many go as ranges, unread."""
         self._rows.delete(_GROUPS + self.name)
-        for kind in (_NAMES, _CONSUMERS, _PENDING, _INDEX):
-            self._delete_all(kind + self._number)
-        if self._times is not None:
-            self._delete_all(_RELEASED + self._number)
-            self._delete_all(_BY_TIME + self._number)
+        for kind in (_NAMES, _CONSUMERS):
+            self._delete_all(kind + self._number, unread=in_bulk and self.consumers >= RANGE_ROWS_MIN)
+        for kind in (_PENDING, _INDEX) if self._times is None else (_PENDING, _INDEX, _RELEASED, _BY_TIME):
+            self._delete_all(kind + self._number, unread=in_bulk and self.pending >= RANGE_ROWS_MIN)
 
     # Consumers.
 
@@ -226,19 +225,41 @@ class Group:
         self._rows.put(_NAMES + self._number + name, _number(consumer.number), new=True)
         return consumer
 
-    def delete_consumer(self, consumer: Consumer) -> None:
-        """Delete a consumer and its pending entries."""
-        for pending in list(self.pending_entries(consumer=consumer)):
-            self._rows.delete(_PENDING + self._number + pending.id)
-            if self._times is not None:
-                self._times.remove(pending)
+    def delete_consumer(self, consumer: Consumer, *, in_bulk: bool = False) -> None:
+        """Delete a consumer and its pending entries. `in_bulk`: many go as ranges."""
         number = _number(consumer.number)
-        self._delete_all(_INDEX + self._number + number)
+        index, prefix = _INDEX + self._number + number, _PENDING + self._number
+        are_many = in_bulk and consumer.pending >= RANGE_ROWS_MIN
+        if are_many and 2 * consumer.pending > self.pending:
+            self._keep_pending_of_others(consumer)
+        elif are_many and self._times is None:
+            self._rows.delete_all(
+                [prefix + key[-_ID_BYTES:] for key in self._rows.keys(index, end_of(index))]
+            )
+        else:
+            for pending in list(self.pending_entries(consumer=consumer)):
+                self._rows.delete(prefix + pending.id)
+                if self._times is not None:
+                    self._times.remove(pending)
+        self._delete_all(index, unread=are_many)
         self._rows.delete(_NAMES + self._number + consumer.name)
         self._rows.delete(_CONSUMERS + self._number + number)
         del self._loaded[consumer.number]
         self.pending -= consumer.pending
         self.consumers -= 1
+
+    def _keep_pending_of_others(self, consumer: Consumer) -> None:
+        """Delete all pending entries as a range, and write those again that other consumers have."""
+        prefix, number = _PENDING + self._number, _number(consumer.number)
+        kept: dict[bytes, bytes] = {}
+        if consumer.pending < self.pending:
+            for key, stored in self._rows.items(prefix + self._first_pending, end_of(prefix), held=False):
+                if not stored.startswith(number):
+                    kept[key] = stored
+        self._delete_all(prefix, unread=True)
+        self._rows.put_new(list(kept), list(kept.values()))
+        if self._times is not None:
+            self._times.delivered.keep([stored[_pending.size :] for stored in kept.values()])
 
     # Pending entries.
 
@@ -375,8 +396,11 @@ class Group:
     def _index_key(self, consumer: int, entry_id: bytes) -> bytes:
         return b"".join((_INDEX, self._number, _number(consumer), entry_id))
 
-    def _delete_all(self, prefix: bytes) -> None:
-        self._rows.delete_range(prefix, end_of(prefix))
+    def _delete_all(self, prefix: bytes, *, unread: bool) -> None:
+        if unread:
+            self._rows.drop_range(prefix, end_of(prefix))
+        else:
+            self._rows.delete_range(prefix, end_of(prefix))
 
 
 def idle_since(delivered_ms: int, unix_time: UnixTime) -> int:

@@ -65,6 +65,15 @@ class Queue:
         if place == self._first:
             self._has_lost_first = True
 
+    def keep(self, places: list[bytes]) -> None:
+        """Delete all rows as a range, and write those again that are at one of these places."""
+        keys = [self._prefix + place for place in places]
+        found = self._rows.get_many(keys)
+        kept = {key: value for key, value in zip(keys, found, strict=True) if value is not None}
+        self._rows.drop_range(self._prefix, end_of(self._prefix))
+        self._rows.put_new(list(kept), list(kept.values()))
+        self._first, self._has_lost_first = min(kept)[len(self._prefix) :] if kept else NO_PLACE, False
+
     def items(self) -> Iterator[tuple[bytes, bytes]]:
         """Yield place and value of each row. The queue must not change meanwhile."""
         if self._first != NO_PLACE:

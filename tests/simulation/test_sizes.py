@@ -27,6 +27,7 @@ FORMAT: Final = {
     "hashes._EXPIRY_BYTES _TIMES_END": "Widths and offsets of stored times.",
     "intset.INTEGER_BYTES _LOWEST _DIGITS_MAX _ZERO": "Properties of 64-bit integers and their digits.",
     "rows.FORGOTTEN": "A marker, not a size.",
+    "budget.NO_STEPS_MAX": "A marker, not a size.",
     "intset.ABSENT": "A marker, not a size.",
     "packed_pairs.PAIR_BYTES _LENGTH_MAX": "The width of two stored lengths, and the most that one holds.",
     "packed_pairs.ABSENT": "A marker, not a size.",

@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from respraft.engine.acl import User
-from respraft.engine.costs import STEPS_PER_ELEMENT
+from respraft.engine.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
 from respraft.engine.glob import PatternMatcher
@@ -392,7 +392,7 @@ def _demand(client: Client, watch: _Watch) -> _Demand:
 
 
 def _compare_steps(matcher: PatternMatcher, key_bytes: int) -> int:
-    return key_bytes * matcher.steps_per_byte // STEPS_PER_ELEMENT
+    return key_bytes * matcher.steps_per_byte // GLOB_STEPS_PER_ELEMENT
 
 
 def _matching(events: list[KeyEffect], matcher: PatternMatcher, user: User | None) -> list[Reply]:

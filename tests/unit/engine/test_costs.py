@@ -1,6 +1,6 @@
 """Operations that take long count for much, so a script cannot repeat them often.
 
-`python -m tests.overload.costly` measures whether the charges are right.
+`make costly` measures whether the charges are right.
 """
 
 import pytest
@@ -11,7 +11,7 @@ from respraft.engine.costs import PENDING_ELEMENTS
 from respraft.engine.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
-from tests.overload.costly import calls, missing
+from tests.costly.search import Search, Steps
 from tests.unit.engine.test_context import Session as ContextSession
 from tests.unit.engine.test_multi import NOON, Session
 
@@ -125,8 +125,14 @@ def test_commands_with_a_batch_function_have_no_weight() -> None:
     assert [each.name for each in defined() if each.batch is not None and each.work] == []
 
 
-def test_each_command_is_measured() -> None:
-    assert missing(calls()) == []
+@pytest.mark.slow
+@pytest.mark.interpreted("compiled modules hide their calls")
+def test_no_command_makes_ten_times_the_usual_calls_for_its_charge(tmp_path) -> None:
+    search = Search(tmp_path, Steps(), large=1200)
+    costly = search.too_costly(list(search.results(seed=0, share=0.1, wanted=lambda _name: True)))
+    search.close()
+    assert [f"{each.shape}: {each}" for each in costly] == []
+    assert search.untried == []
 
 
 @pytest.mark.slow

@@ -1,16 +1,14 @@
-"""Find commands and functions whose charge is too low for their time: `python -m tests.overload.costly`.
+"""Finds sequences of commands, and functions of Lua, whose charge is too low for their time.
 
 A first try ends when the charges of what it has done reach a limit, and is undone. Here a script repeats each
-call of `costly.txt` until its limit, on small and on large keys. Then a transaction runs some of the commands
-that the script has called. Its time and charge show how long it would take until the limit.
+line of `scripts.txt` until its limit, on small and on large keys. Then a transaction runs some of the
+commands that the script has called. Its time and charge show how long it would take until the limit.
 
 Seconds are those of one core that has nothing else to do (`_pace`). The modules must be compiled.
 """
 
-import argparse
 import itertools
 import random
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -18,20 +16,19 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from benchmarks.table import markdown
-from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
+from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_COMMANDS_MAX
-from respraft.engine.definition import NO_SCRIPT, Args, Kind
+from respraft.engine.definition import Args
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.engine.table import CommandTable
 from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.storage.state import RocksStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
 
-CALLS: Final = Path(__file__).with_name("costly.txt")
+CALLS: Final = Path(__file__).with_name("scripts.txt")
 
 SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.3}
 """How long a first try may take."""
@@ -191,34 +188,16 @@ def _keys(size: bytes, count: int) -> Iterator[Args]:
 
 
 def calls() -> list[str]:
-    """Return the lines of `costly.txt`."""
+    """Return the lines of `scripts.txt`."""
     return [line for line in CALLS.read_text(encoding="ascii").splitlines() if line and line[0] != "#"]
 
 
-def missing(lines: list[str]) -> list[str]:
-    """Return the names of commands that no line calls."""
-    text = "\n".join(lines)
-    names = [
-        definition.full_name.replace("|", "', '")
-        for command in CommandTable(KEYSPACE_COMMANDS).commands
-        for definition in (command, *command.subcommands.values())
-        if definition.function is not None
-        and definition.kind is not Kind.ANYWHERE
-        and not definition.flags & NO_SCRIPT
-        and not definition.name.endswith(b"|HELP")
-    ]
-    return [name for name in names if f"'{name}'" not in text]
-
-
-def main() -> int:
-    """Return 1 if something takes too long."""
-    parser = argparse.ArgumentParser(prog="python -m tests.overload.costly", description=__doc__)
-    parser.add_argument("--only", default="", help="measure lines with this text")
-    options = parser.parse_args()
+def measure_all(only: str) -> bool:
+    """Print the seconds of the lines with this text. Return whether none takes too long."""
     results = []
     with tempfile.TemporaryDirectory() as directory:
         machine = Machine(Path(directory))
-        for call, size in itertools.product([call for call in calls() if options.only in call], SIZES):
+        for call, size in itertools.product([call for call in calls() if only in call], SIZES):
             measured = [*machine.measure(call, size)]
             for _ in range(1, TRIES):
                 if any(took_s > SECONDS_MAX[kind] for took_s, kind in measured):
@@ -231,8 +210,4 @@ def main() -> int:
     rows = [(f"{took_s:.2f}", kind, size, f"`{call}`") for took_s, kind, size, call in slow]
     allowed = " and ".join(f"{seconds} s for a {kind}" for kind, seconds in SECONDS_MAX.items())
     print(f"\nLonger than {allowed}:\n" + markdown([("s", "in a", "keys", "call"), *rows]))
-    return int(bool(slow))
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    return not slow

@@ -1,0 +1,65 @@
+"""Find commands whose charge is too low for their processor time. The modules must be compiled."""
+
+import argparse
+import gc
+import sys
+import tempfile
+from pathlib import Path
+
+from benchmarks.table import markdown
+from tests.costly import scripts
+from tests.costly.search import TIMES_MEDIAN_MAX, UNITS_MAX, ProcessorTime, Search, median
+
+TYPICAL = ("get", "set", "hget", "hset", "lpush", "sadd", "zadd", "zscore", "del", "expire", "xadd")
+"""With --only, these commands give the median."""
+
+
+def search(options: argparse.Namespace) -> bool:
+    """Print what costs too much, and the longest pauses. Return whether all is well."""
+    with tempfile.TemporaryDirectory() as directory:
+        found = Search(Path(directory), ProcessorTime(), options.elements)
+        gc.freeze()  # As a node does.
+        only = options.only.lower().split(",")
+        results = list(
+            found.results(
+                options.seed, options.share, lambda name: name in TYPICAL or any(map(name.count, only))
+            )
+        )
+        costly = found.too_costly(results, options.times)
+        found.close()
+    middle = median(results)
+    worst = {result.name: result for result in reversed(costly)}
+    rows = [
+        (f"{each.cost / middle:.1f}", f"{each.cost * UNITS_MAX / 1e6:.2f}", each.shape, f"`{each}`")
+        for each in costly
+        if worst[each.name] is each
+    ]
+    print(f"{len(results)} calls. The median is {middle:.1f} us for a unit.")
+    print(f"Above {options.times} times the median, and the seconds of a first try with such calls:")
+    print(markdown([("times", "s", "keys", "call"), *rows]))
+    first = max(results, key=lambda result: result.first)
+    print(f"The longest single call has taken {first.first / 1e6:.2f} s on {first.shape} keys: {first}")
+    if found.untried:
+        print("No call has succeeded with:", ", ".join(found.untried))
+    return not found.untried and all(each.cost <= TIMES_MEDIAN_MAX * middle for each in costly)
+
+
+def main() -> int:
+    """Return 1 if something takes too long."""
+    parser = argparse.ArgumentParser(prog="python -m tests.costly", description=__doc__)
+    parser.add_argument(
+        "--only", default="", help="commands and lines with this text, or several with commas"
+    )
+    parser.add_argument("--part", choices=["search", "scripts"], help="run only this part")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--share", type=float, default=2, help="calls for each option, key and shape")
+    parser.add_argument("--elements", type=int, default=10_000, help="of a large collection")
+    parser.add_argument(
+        "--times", type=float, default=TIMES_MEDIAN_MAX, help="list what costs so many medians"
+    )
+    options = parser.parse_args()
+    is_well = options.part == "scripts" or search(options)
+    return int(not ((options.part == "search" or scripts.measure_all(options.only)) and is_well))
+
+
+sys.exit(main())
