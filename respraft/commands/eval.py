@@ -15,7 +15,7 @@ after a restart. Scripts that EVAL added are evicted when the cache is full (`ke
 from hashlib import sha1
 from typing import Final
 
-from respraft.engine.charges import spend_on_code
+from respraft.engine.charges import charged_help, spend_on_code
 from respraft.engine.context import Context
 from respraft.engine.costs import LONG_CODE_BYTES
 from respraft.engine.definition import (
@@ -32,7 +32,6 @@ from respraft.engine.definition import (
     command,
     counted,
 )
-from respraft.engine.documentation import help_reply
 from respraft.engine.executor import CallingContext
 from respraft.engine.scripting import number_of_keys
 from respraft.resp.errors import ReplyError
@@ -150,4 +149,4 @@ def flush(ctx: CallingContext, args: Args) -> Reply:
 @command("SCRIPT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def help_(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("SCRIPT", _HELP, ctx.compat)
+    return charged_help(ctx, "SCRIPT", _HELP)

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
-from respraft.engine.charges import spend_on_code
+from respraft.engine.charges import charged_help, spend_on_code
 from respraft.engine.context import Context
-from respraft.engine.costs import LIBRARY_STEPS
+from respraft.engine.costs import DUMPED_LIBRARY_STEPS, LIBRARY_STEPS
 from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
@@ -31,7 +31,6 @@ from respraft.engine.definition import (
     command,
     counted,
 )
-from respraft.engine.documentation import help_reply
 from respraft.engine.executor import CallingContext
 from respraft.engine.glob import compile_glob
 from respraft.engine.numbers import parse_int64
@@ -187,6 +186,7 @@ def restore(ctx: CallingContext, args: Args) -> Reply:
         codes = list(_codes(Reader(payload, ctx.spend, ctx.budget.spend_more_bytes)))
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
+    ctx.budget.step(DUMPED_LIBRARY_STEPS * len(codes))
     if policy == b"FLUSH":
         ctx.keyspace.libraries.clear()
     for code in codes:
@@ -209,7 +209,7 @@ def stats(ctx: CallingContext, _args: Args) -> Reply:
 @command("FUNCTION|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def help_(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("FUNCTION", _HELP, ctx.compat)
+    return charged_help(ctx, "FUNCTION", _HELP)
 
 
 @command("FCALL", arity=-3, flags=_FLAGS | CALLS, more_keys=counted(2), kind=Kind.WRITE)

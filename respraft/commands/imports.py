@@ -9,9 +9,10 @@ RAFT.IMPORT END 8388608                           ->  OK
 from collections.abc import Callable
 from typing import Any, Final
 
+from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
 from respraft.engine.definition import ADMIN, CALLS, LOADING, NO_SCRIPT, STALE, Args, Function, Kind
-from respraft.engine.documentation import argument, help_reply, own_command
+from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.imports import LEASE_MS
@@ -87,7 +88,7 @@ def end(ctx: Context, args: Args) -> SimpleString:
 @own_command("RAFT.IMPORT|HELP", complexity="O(1)", arity=2, flags=LOADING | STALE, kind=Kind.READ, level=3)
 def help_(ctx: Context, _args: Args) -> Reply:
     """Explain the subcommands."""
-    return help_reply("RAFT.IMPORT", _HELP, ctx.compat)
+    return charged_help(ctx, "RAFT.IMPORT", _HELP)
 
 
 def _running(ctx: Context, arg: bytes) -> int:

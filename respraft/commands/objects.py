@@ -5,6 +5,7 @@ from typing import Final
 
 from respraft.commands.stream_dump import create_stream, read_stream
 from respraft.engine.arguments import parse_database
+from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
 from respraft.engine.costs import RESTORED_ELEMENTS, RESTORED_TTL_ELEMENTS
 from respraft.engine.definition import (
@@ -21,7 +22,6 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
-from respraft.engine.documentation import help_reply
 from respraft.engine.effects import (
     DATABASE_CHANGED,
     GENERIC_EVENT,
@@ -138,7 +138,7 @@ def freq(ctx: Context, args: Args) -> None:
 @command("OBJECT|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def object_help(ctx: Context, _args: Args) -> Reply:
     """Return help."""
-    return help_reply("OBJECT", _HELP, ctx.compat)
+    return charged_help(ctx, "OBJECT", _HELP)
 
 
 @command("MEMORY|USAGE", arity=-3, flags=READONLY, keys=SECOND, differs=True)

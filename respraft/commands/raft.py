@@ -19,6 +19,7 @@ that remembers the highest token refuses every older holder.
 """
 
 from respraft.engine.context import Context
+from respraft.engine.costs import ONCE_STEPS
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
@@ -43,6 +44,7 @@ from respraft.resp.replies import Reply
 )
 def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
+    ctx.budget.step(ONCE_STEPS)
     return run_once(ctx.keyspace.executed, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
 
 

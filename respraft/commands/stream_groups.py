@@ -5,7 +5,7 @@ from typing import Any, Final, NamedTuple
 from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
 from respraft.commands.stream_reads import active_consumer, save_deliveries, seen_consumer
 from respraft.commands.streams import entry_reply, find_stream, parse_positive
-from respraft.engine.charges import spend_on_nodes, spend_on_time_index
+from respraft.engine.charges import charged_help, spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
 from respraft.engine.costs import PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.definition import (
@@ -21,7 +21,6 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
-from respraft.engine.documentation import help_reply
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.stream_groups import NOBODY, Consumer, Group, Pending
@@ -132,7 +131,7 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> int:
 @command("XGROUP|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def xgroup_help(ctx: Context, _args: Args) -> Reply:
     """Return the subcommands."""
-    return help_reply("XGROUP", _HELP, ctx.compat)
+    return charged_help(ctx, "XGROUP", _HELP)
 
 
 @command("XACK", arity=-4, flags=WRITE | FAST, keys=FIRST)

@@ -7,10 +7,10 @@ from typing import Any, Final
 from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
+from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
 from respraft.engine.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
 from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
-from respraft.engine.documentation import help_reply
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
@@ -105,7 +105,7 @@ def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
 @command("XINFO|HELP", arity=2, flags=LOADING | STALE, kind=Kind.READ)
 def xinfo_help(ctx: Context, _args: Args) -> Reply:
     """Return the subcommands."""
-    return help_reply("XINFO", _HELP, ctx.compat)
+    return charged_help(ctx, "XINFO", _HELP)
 
 
 def _existing_stream(ctx: Context, key: bytes) -> Stream:

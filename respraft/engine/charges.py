@@ -1,6 +1,7 @@
 """Charges that several commands share. `costs.py` has their weights."""
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from respraft.engine.context import Context
@@ -18,9 +19,11 @@ from respraft.engine.costs import (
     REPEATED_BYTES,
     TIME_INDEX_ELEMENTS,
 )
+from respraft.engine.documentation import help_reply
 from respraft.keyspace.collection import Value
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream
+from respraft.resp.replies import Reply
 
 _EXPONENT: Final = re.compile(rb"[eEpP][+-]?0*+([0-9]{1,5})")
 _DIGITS_MAX: Final = 5120
@@ -78,6 +81,12 @@ def spend_on_digits(ctx: Context, text: bytes | None) -> None:
 def spend_on_code(ctx: Context, code: bytes) -> None:
     """Charge the work for compiling a script or a library."""
     ctx.spend(min(len(code) // CODE_BYTES_PER_ELEMENT, CODE_ELEMENTS_MAX))
+
+
+def charged_help(ctx: Context, command: str, lines: Sequence[str]) -> Reply:
+    """Return the reply of a HELP subcommand, and charge its lines."""
+    ctx.budget.step(2 * len(lines))
+    return help_reply(command, lines, ctx.compat)
 
 
 def work_of_draws(count: int, size: int, *, has_rows: bool) -> int:

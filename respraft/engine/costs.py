@@ -85,7 +85,11 @@ LONG_CODE_BYTES: Final = 64 << 10
 each node may keep others."""
 
 LIBRARY_STEPS: Final = 300
-"""For loading a library, besides compiling it."""
+DUMPED_LIBRARY_STEPS: Final = 40
+"""For loading a library, besides compiling it, and for reading it from a payload."""
+
+ONCE_STEPS: Final = 32
+"""For storing the reply of RAFT.ONCE."""
 
 RESTORED_ELEMENTS: Final = 3
 """The work of restoring one element, besides reading it."""

@@ -48,6 +48,7 @@ BY_NAME: Final = {
     "timeout": ("0",),
     "encoding": ("u8", "i64", "u1"),
     "offset": ("0", "%d", "1000", "%d00000"),
+    "revision": ("0",),
     "bit": ("0", "1"),
     "db destination-db index1 index2": ("0", "1", "9"),
     "lowerbound upperbound": _INTEGERS + _FLOATS,
@@ -59,7 +60,7 @@ BY_NAME: Final = {
     "sha1": (hashlib.sha1(SCRIPT, usedforsecurity=False).hexdigest(),),
     "function library-name": ("m0",),
     "function-code": (LIBRARY.format(0), LIBRARY.format("new")),
-    "command": ("DBSIZE", "TYPE"),
+    "command": ("PING", "EXISTS"),
     "subcommand": ("GETREG", "DECODE", "ENCODING", "TODENSE"),
 }
 _BY_NAME: Final = {name: values for names, values in BY_NAME.items() for name in names.split()}
@@ -98,11 +99,11 @@ class Caller:
         """Return the options with their names. The first one is the call without any."""
         return {(): "", **dict(_options(self._arguments, (), are_choices=False))}
 
-    def call(self, option: Option, key: str) -> Args:
-        """Return a call with an option and perhaps others. Its first key is this one."""
+    def call(self, option: Option, key: str, *, alone: bool = False) -> Args:
+        """Return a call with an option, and perhaps others unless `alone`. Its first key is this one."""
         self._option, self._key, self._has_key = option, key, False
         self._repeats = self._draw.choice((1, 1, 3, self._many))
-        self._share = self._draw.choice((0, 0, 0.3, 0.8)) if option else 0
+        self._share = 0 if alone else self._draw.choice((0, 0, 0.3, 0.8))
         self._drawn: dict[Option, Any] = {}
         return [*self._name, *self._sequence(self._arguments, (), 1)]
 

@@ -39,7 +39,6 @@ TIMES_MEDIAN_MAX: Final = 10
 UNITS_MAX: Final = FIRST_TRY_TRANSACTION_WORK_MAX
 
 NOW_MS: Final = 1_700_000_000_000
-REPEATED: Final = 2
 NEED_AN_IMPORT: Final = ("raft.import|renew", "raft.import|run", "raft.import|end")
 """They take the id of a running import, so only their errors are measured."""
 
@@ -53,6 +52,9 @@ TRIES: Final = 4
 class Gauge(Protocol):
     """A cost that only grows while the gauge is on."""
 
+    repeats: int
+    """So many calls make the cost of measuring small."""
+
     def switch(self, *, on: bool) -> None: ...
 
     def read(self) -> float: ...
@@ -60,6 +62,8 @@ class Gauge(Protocol):
 
 class ProcessorTime:
     """In microseconds."""
+
+    repeats = 3
 
     def switch(self, *, on: bool) -> None:
         pass
@@ -71,6 +75,7 @@ class ProcessorTime:
 class Steps:
     """Calls of functions, and rows that iterations yield. Compiled modules would hide theirs."""
 
+    repeats = 1
     count = 0
 
     def switch(self, *, on: bool) -> None:
@@ -148,7 +153,8 @@ class Search:
                 for number, (shape, key) in enumerate(islice(cycle(places), count + DRAWS_MAX)):
                     if has_succeeded and number >= count:
                         break
-                    result = self.measure(name, shape, caller.call(option, key))
+                    args = caller.call(option, key, alone=not option and number < len(places))
+                    result = self.measure(name, shape, args)
                     has_succeeded |= not result.has_failed
                     yield result
                 if not has_succeeded and name not in NEED_AN_IMPORT:
@@ -167,7 +173,7 @@ class Search:
     def measure(self, name: str, shape: str, args: Args) -> Result:
         first, _ = self._measure(shape, [args])
         has_failed = self._has_failed
-        cost, units = self._measure(shape, [args] * REPEATED)
+        cost, units = self._measure(shape, [args] * self._gauge.repeats)
         return Result(name, shape, args, cost / units, first, has_failed)
 
     def _measure(self, shape: str, calls: list[Args]) -> tuple[float, float]:
