@@ -24,8 +24,9 @@ LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{COMMITS[release]}" for release i
 def assert_shows(cluster: Cluster, path: Path, *, strings_only: bool = False) -> None:
     expected: dict[str, Any] = json.loads(path.read_text())
     found = shown(cluster, strings_only=strings_only)
-    if "users" in found:  # Redis 7.4 shows this flag for each user that lacks the opposite one.
-        found["users"] = found["users"].replace(" sanitize-payload", "")
+    for each in (found, expected):
+        if "users" in each:  # Redis 7.4 shows this flag for each user that lacks the opposite one.
+            each["users"] = each["users"].replace(" sanitize-payload", "")
     assert found == expected
     for database in range(16):
         with plain_client(cluster, database=database) as client:
