@@ -20,7 +20,7 @@ from typing import Final
 
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.engine.context import Context
-from respraft.engine.costs import SPARSE_BYTES_PER_ELEMENT
+from respraft.engine.costs import HASHED_BYTES_PER_STEP, SPARSE_BYTES_PER_ELEMENT
 from respraft.engine.definition import (
     ADMIN,
     ALL,
@@ -75,6 +75,7 @@ def pfadd(ctx: Context, args: Args) -> int:
     """Add elements; return 1 if the estimate may have changed."""
     key = args[1]
     ctx.spend(len(args))
+    ctx.budget.step(sum(map(len, args)) // HASHED_BYTES_PER_STEP)
     wanted: dict[int, int] = {}
     for element in args[2:]:
         register, count = _hashed(element)

@@ -64,6 +64,12 @@ FLOAT_ELEMENTS: Final = 20
 DIGITS_PER_STEP: Final = 4
 """Digits of such a number that take as long as one step. An exponent counts for as many as it stands for."""
 
+HASHED_BYTES_PER_STEP: Final = 16
+"""Bytes of an element of a HyperLogLog that are hashed in the time of one step."""
+
+CHECKED_BYTES_PER_STEP: Final = 300
+"""The same for the bytes of a transaction, which its commands copy or checksum. The largest argument fits."""
+
 CHANGE_ELEMENTS: Final = 4
 """The work of changing a part of a string."""
 

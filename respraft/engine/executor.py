@@ -28,6 +28,7 @@ from respraft.engine.batch import Calls, by_columns
 from respraft.engine.budget import NeedsWorker
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
+from respraft.engine.costs import CHECKED_BYTES_PER_STEP
 from respraft.engine.definition import (
     CALLS,
     INTERNAL,
@@ -541,6 +542,7 @@ class Executor:
         """Return the replies of the commands between MULTI and EXEC, or nil if a watched key has changed."""
         if context.compat.long_commands and not self.budget.is_unlimited:
             self._check_size(args)
+            self.budget.step(len(args[-1]) // CHECKED_BYTES_PER_STEP)
         commands, databases, watched = decode_transaction(args)
         for database, key, revision in watched:
             context.use(database)

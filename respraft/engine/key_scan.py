@@ -5,7 +5,7 @@ from itertools import chain, islice, takewhile
 from typing import Final, TypeAlias
 
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.keyspace.budget import LARGE_ROW_BYTES
+from respraft.keyspace.budget import LARGE_ROW_BYTES, SEEK_STEPS
 from respraft.keyspace.record import (
     HAS_TTL,
     PLACE_BYTES,
@@ -102,6 +102,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
 
 def random_key(ctx: Context) -> bytes | None:
     """Return a key, each about as likely as any other; None when there is none."""
+    ctx.budget.step(2 * SEEK_STEPS)
     start = ctx.random.randrange(PLACES)
     behind = ctx.data.keys_from(start)
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))

@@ -3,7 +3,7 @@
     held       read to be kept in memory: the elements of a range, the sources of a union
     stored     written, so that they stay in memory until a flush
     touched    copied or searched, also if they are dropped at once. This bounds the time
-    steps      rows and packed elements that are read or written, whatever their size
+    steps      rows and packed elements that are read or written
 
 Commands charge their work in advance, by the elements that they expect to touch. Steps are counted where the
 rows pass, so they also bound a command that expects too few, or a new one that charges nothing.
@@ -32,9 +32,10 @@ GETBIT on one large string count its bytes once."""
 TOUCHED_PER_HELD: Final = 8
 """A command may touch so many times the bytes that it may hold."""
 
-SEEK_STEPS: Final = 8
+SEEK_STEPS: Final = 16
 WRITE_STEPS: Final = 2
-"""For beginning an iteration over a collection, and for writing a row. Reading a row is one step."""
+"""For beginning an iteration over a collection, and for writing a row. Reading a row is one step, or more
+if it has a long key, which commands hash or match."""
 
 NO_STEPS_MAX: Final = 1 << 60
 

@@ -769,7 +769,7 @@ def _charged_items(
     items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool
 ) -> Iterator[tuple[bytes, bytes]]:
     for item in items:
-        budget.step(1)
+        budget.step(1 + len(item[0]) // SMALL_ROW_BYTES)
         if held:
             budget.hold(len(item[0]) + len(item[1]))
         else:
@@ -779,7 +779,7 @@ def _charged_items(
 
 def _charged_keys(items: Iterator[tuple[bytes, bytes]], budget: RowBudget, *, held: bool) -> Iterator[bytes]:
     for key, _ in items:  # Only rows in memory come with their value, so it must not count.
-        budget.step(1)
+        budget.step(1 + len(key) // SMALL_ROW_BYTES)
         if held:
             budget.hold(len(key))
         else:

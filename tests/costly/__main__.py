@@ -6,7 +6,6 @@ import sys
 import tempfile
 from pathlib import Path
 
-from benchmarks.table import markdown
 from tests.costly import scripts
 from tests.costly.search import TIMES_MEDIAN_MAX, UNITS_MAX, ProcessorTime, Search, median
 
@@ -29,14 +28,11 @@ def search(options: argparse.Namespace) -> bool:
         found.close()
     middle = median(results)
     worst = {result.name: result for result in reversed(costly)}
-    rows = [
-        (f"{each.cost / middle:.1f}", f"{each.cost * UNITS_MAX / 1e6:.2f}", each.shape, f"`{each}`")
-        for each in costly
-        if worst[each.name] is each
-    ]
     print(f"{len(results)} calls. The median is {middle:.1f} us for a unit.")
     print(f"Above {options.times} times the median, and the seconds of a first try with such calls:")
-    print(markdown([("times", "s", "keys", "call"), *rows]))
+    for each in costly:
+        if worst[each.name] is each:
+            print(f"{each.cost / middle:6.1f} {each.cost * UNITS_MAX / 1e6:5.2f} s  {each.shape:8} {each}")
     first = max(results, key=lambda result: result.first)
     print(f"The longest single call has taken {first.first / 1e6:.2f} s on {first.shape} keys: {first}")
     if found.untried:

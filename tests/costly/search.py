@@ -16,7 +16,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from itertools import cycle, islice
+from itertools import chain, cycle, islice
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -24,6 +24,7 @@ from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_TRANSACTION_WORK_MAX, FIRST_TRY_UNITS_MAX
 from respraft.engine.context import Context
+from respraft.engine.costs import CHECKED_BYTES_PER_STEP, STEPS_PER_ELEMENT
 from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.multi import encode_transaction, work_of
 from respraft.engine.state_machine import KeyspaceMachine
@@ -99,8 +100,8 @@ class Result:
     has_failed: bool
 
     def __str__(self) -> str:
-        words = [word[:20].decode(errors="replace") + "..." * (len(word) > 20) for word in self.args[:12]]
-        return " ".join(words) + (f" ... ({len(self.args)} words)" if len(self.args) > 12 else "")
+        words = [repr(word[:16])[2:-1] + "..." * (len(word) > 16) for word in self.args[:8]]
+        return " ".join(words) + (f" ... ({len(self.args)} words)" if len(self.args) > 8 else "")
 
 
 class Search:
@@ -186,6 +187,7 @@ class Search:
         self._gauge.switch(on=False)
         before, after = [*self._marks, ended, ended][:2]
         cost, elements, steps, others = map(operator.sub, after, before)
+        steps += sum(map(len, chain(*calls))) / CHECKED_BYTES_PER_STEP / STEPS_PER_ELEMENT
         return cost, max(elements + work_of(calls), steps) + max(others, 0)
 
     def _mark(self, context: Context, _args: Args) -> Reply:

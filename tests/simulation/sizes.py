@@ -57,7 +57,7 @@ BY_SEED: Final[Table] = {
     "keyspace.member_rows.AT_ONCE_BYTES_MAX": (64 << 20, 50),
     "keyspace.budget.SMALL_ROW_BYTES LARGE_ROW_BYTES": ((256, 64 << 10), (8, 60), (30, 1000)),
     "keyspace.budget.PINNED_BYTES_MAX": (128 << 20, 0, 6000),
-    "keyspace.budget.SEEK_STEPS WRITE_STEPS": ((8, 2), (1, 1), (40, 10)),
+    "keyspace.budget.SEEK_STEPS WRITE_STEPS": ((16, 2), (1, 1), (40, 10)),
     "keyspace.budget.TOUCHED_PER_HELD": (8, 2),
     "keyspace.ranks.PART_ROWS PART_ROWS_MAX PART_ROWS_MIN": ((3, 4, 2), (6, 8, 2), (96, 128, 32)),
     "keyspace.rank_index.PAGE_PARTS PAGE_PARTS_MAX PAGE_PARTS_MIN": ((3, 4, 2), (6, 8, 2), (192, 256, 64)),

@@ -16,6 +16,7 @@ HOLES = {
         "'XINFO', 'STREAM', 's'",
     ),
     "expired fields": (["HSET h kept v", f"HSETEX h PX 1 FIELDS 1000 {FIELDS}"], "'DUMP', 'h'"),
+    "long elements": ([], "'PFADD', 'k', string.rep('x', 15000)"),
     "a huge exponent": ([], "'INCRBYFLOAT', 'k', '1e4900'"),
     "a huge exponent in a hash": ([], "'HINCRBYFLOAT', 'h', 'f', '1e-4900'"),
     "a huge stored number": (["SET k 1e4900"], "'INCREX', 'k', 'BYFLOAT', 1"),
