@@ -56,7 +56,6 @@ from respraft.server.stats import metrics
 from respraft.server.stats.disk import DiskWatch, is_gone
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.memory import limit_allocator, quiet_garbage_collector
-from respraft.server.stats.status import readiness
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.rejoin import Rejoin, set_aside_removed
 from respraft.storage.state_interface import StateStore
@@ -186,7 +185,8 @@ async def _run(
         undo.push_async_callback(node.stop)
         await refuse_twin(node)
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
-        server = await _start(node, undo, end, partial(_readiness, node.replica, waits), events)
+        node.replica.readiness.joining = partial(_joining, waits, node.replica)
+        server = await _start(node, undo, end, events)
         announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
@@ -235,25 +235,21 @@ def _in_background(work: Coroutine[None, None, None], undo: contextlib.AsyncExit
     undo.callback(running.cancel)
 
 
-def _readiness(replica: Replica, waits: list[AutoJoin | Announcer]) -> tuple[bool, str]:
-    """Return whether clients should use this node, and the reason in one line."""
-    ready, reason = readiness(replica)
-    for each in waits:
-        if each.unready and (ready or isinstance(each, AutoJoin)):
-            return False, each.unready
-    return ready, reason
+def _joining(waits: list[AutoJoin | Announcer], replica: Replica) -> str:
+    """Return what this node has to do before clients use it, or "". Only joining begins without a leader."""
+    possible = [each for each in waits if replica.leader or isinstance(each, AutoJoin)]
+    return next((each.unready for each in possible if each.unready), "")
 
 
 async def _start(
     node: ConsensusNode[KeyspaceMachine],
     undo: contextlib.AsyncExitStack,
     stop: Callable[[], None],
-    ready: Callable[[], tuple[bool, str]],
     events: EventLog,
 ) -> Server:
     """Listen on all addresses, then start the node. If an address is in use, nothing has changed on disk.
 
-    `stop` begins to stop the process, and `ready` answers /readyz.
+    `stop` begins to stop the process.
     """
     config = node.config
     with _naming("peer.listen", config.peer.listen):
@@ -266,7 +262,7 @@ async def _start(
     await _listen_for_clients(server)
     http = HttpServer(
         live=lambda: (True, "alive"),
-        ready=ready,
+        ready=node.replica.readiness.check,
         metrics=metrics.render,
         page=page if config.http.status_page else None,
     )
@@ -292,7 +288,7 @@ async def _start(
             snapshots=node.states,
             bytes_per_second=config.peer.snapshot_bytes_per_second,
             name=lambda: (node.cluster_id, node.node_id),
-            is_ready=lambda: readiness(node.replica)[0],
+            is_ready=lambda: node.replica.readiness.is_ready,
         )
         saving = asyncio.create_task(backups.run())
         undo.callback(saving.cancel)

@@ -37,7 +37,7 @@ from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge, level_of
 from respraft.server.stats.node_view import NodeView
-from respraft.server.stats.status import NodeStatus, readiness
+from respraft.server.stats.status import NodeStatus
 
 PERIOD_S: Final = 1.0
 """Time between two reports to the other nodes, and between two points of the history."""
@@ -297,7 +297,7 @@ def page_of(server: Server) -> StatusPage:
         status=server.stats.raft_status,
         view=server.stats.view,
         peers=server.node.network.status,
-        ready=lambda: readiness(server.replica),
+        ready=server.replica.readiness.check,
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
     )

@@ -139,7 +139,7 @@ class Driver:
         self._rest_ticks_max = rest_ticks_max
         self._had_work = True  # Since the last tick, there was input that ends a rest.
         self._resting = False
-        self._worked_ms = 0.0  # The last tick after which no rest began.
+        self._worked_ms = 0.0  # The last turn that has applied an entry or answered a client.
         self._rest_ticks = 0  # Ticks of the present rest that are not counted yet.
         self._rests = 0  # The timer of a rest that has ended early must do nothing.
         self._observe()
@@ -152,7 +152,7 @@ class Driver:
 
     @property
     def idle_ms(self) -> float:
-        """For how long this node has had no work."""
+        """For how long this node has had no work. The trials of `replica/readiness.py` are none."""
         return self.now_ms - self._worked_ms if self._resting else 0.0
 
     def catch_up(self) -> None:
@@ -294,6 +294,7 @@ class Driver:
         if outcome.peers is not None:  # After the messages: a node that was removed is still told so.
             self._links.set_peers(outcome.peers)
         if outcome.answers or outcome.applied or outcome.effects_missed or self._replica.gate.is_closed:
+            self._worked_ms = self._now_ms
             self._deliver(outcome.answers)
         if outcome.effects or outcome.effects_missed:  # After the answers: an effect must not overtake them.
             self._report(outcome.effects, outcome.effects_missed)
@@ -397,7 +398,6 @@ class Driver:
             delay_ms += self._rest_ticks * TICK_MS
             self._loop.call_later(delay_ms / 1000, partial(self._tick_after_rest, self._rests))
         else:
-            self._worked_ms = now_ms
             self._loop.call_later(delay_ms / 1000, self._tick)
 
     def _pass_ticks(self, count: int) -> None:

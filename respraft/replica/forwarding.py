@@ -67,6 +67,10 @@ class Forwarding:
     def on_request(self, request: ForwardRequest) -> None:
         """Append the payloads of another node, or answer with the expected sequence."""
         core = self._core
+        if request.padding:
+            answered = ForwardRefusal(core.node_id, core.term, 0, 0, 0, padding=request.padding)
+            self._send(request.sender, answered)
+            return
         self._leading.refresh()
         if core.transfer is not None:
             self._leading.transfer.hold(request.sender, request.session)

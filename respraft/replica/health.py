@@ -23,6 +23,8 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final
 
+import msgspec
+
 from respraft.compat import at_level
 from respraft.config import TICK_MS, ClientConfig
 from respraft.raft.message import NodeId
@@ -37,6 +39,8 @@ STATE: Final = "state"
 DATA: Final = "data"
 """The node applies nothing until it has the state of another node (`Snapshots.state_is_wrong`)."""
 SILENT: Final = "silent"
+UNREADY: Final = "unready"
+"""The node is not ready for another reason (`readiness.py`)."""
 
 STALL_MS: Final = 2000
 """With the pause between two probes and the transfer, a stalled leader is replaced within 3 s. If the
@@ -121,6 +125,11 @@ class Health:
         """Take the report of a peer."""
         self._reports[report.sender] = report, self.now_ms
 
+    def set_ready(self, ready: bool) -> None:
+        """Tell the peers at once if the readiness of this node has changed."""
+        if ready != self._own.ready:
+            self._report(msgspec.structs.replace(self._own, sender=self._core.node_id, ready=ready))
+
     def link_down(self, peer: NodeId) -> None:
         """Forget the report of a peer. It may come back with a release that sends none."""
         self._reports.pop(peer, None)
@@ -139,7 +148,9 @@ class Health:
         problem = self.stall or (DATA if state_is_wrong else "")
         writes_log = self.stall != LOG and waited[LOG] < DOUBT_MS
         can_lead = not problem and not loading and self.waited_ms < DOUBT_MS
-        self._report(HealthReport(core.node_id, problem, writes_log, can_lead, self._usual_us()))
+        self._report(
+            HealthReport(core.node_id, problem, writes_log, can_lead, self._usual_us(), self._own.ready)
+        )
 
         blocked = self.stall == LOG or (self.stall == STATE and not applies)
         self.refuses_reads = blocked and bool(self.successors())
@@ -172,6 +183,12 @@ class Health:
         if known is None:
             return ""
         return SILENT if self.now_ms - known[1] >= self._stall_ms else known[0].problem
+
+    def is_ready(self, peer: NodeId) -> bool:
+        """Return whether a peer says that it is ready. One of a release without reports counts as ready."""
+        if peer in self._reports:
+            return self._reports[peer][0].ready
+        return peer not in self._linked or not at_level(self._linked[peer].level).reports_health
 
     def successors(self) -> list[NodeId]:
         """Return the other voters that can lead. None if too few voters can write their votes."""
@@ -231,7 +248,8 @@ class Health:
         self.stall = stalled[0] if stalled else ""
 
     def _report(self, report: HealthReport) -> None:
-        is_news = report.problem != self._own.problem or report.can_lead != self._own.can_lead
+        own = self._own
+        is_news = (report.problem, report.can_lead, report.ready) != (own.problem, own.can_lead, own.ready)
         self._own = report
         if is_news or self.now_ms - self._reported_ms >= REPORT_MS:
             self._reported_ms = self.now_ms

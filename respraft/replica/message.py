@@ -10,13 +10,15 @@ class ForwardRequest(msgspec.Struct, tag=32, array_like=True, frozen=True):
     """Proposer to leader: append these payloads, in order.
 
     Without payloads it asks which sequence of `session` the leader expects. The answer is a `ForwardRefusal`.
-    A proposer asks this before it sends batches again that may have been lost.
+    A proposer asks this before it sends batches again that may have been lost. With `padding`, it only tries
+    the link (`readiness.py`).
     """
 
     sender: NodeId
     term: Term
     session: Index  # Session number; 0 if the payload opens a session.
     payloads: list[bytes]
+    padding: bytes = b""  # Comes back in the answer. Releases before 0.4.0 ignore it.
 
 
 class ForwardRefusal(msgspec.Struct, tag=33, array_like=True, frozen=True):
@@ -33,6 +35,7 @@ class ForwardRefusal(msgspec.Struct, tag=33, array_like=True, frozen=True):
     offered: Count
     expected: Count
     unreadable: bool = False
+    padding: bytes = b""
 
 
 class AdminRequest(msgspec.Struct, tag=34, array_like=True, frozen=True):
@@ -79,6 +82,7 @@ class HealthReport(msgspec.Struct, tag=39, array_like=True, frozen=True):
     writes_log: bool  # It can vote, and acknowledge entries.
     can_lead: bool
     write_us: Count  # How long a probe of its log's disk usually takes; 0: unknown.
+    ready: bool = True  # See `readiness.py`. Releases before 0.4.0 do not tell.
 
 
 class BusMessage(msgspec.Struct, tag=37, array_like=True, frozen=True):

@@ -103,6 +103,11 @@ class Proposer:
         return len(self._outstanding)
 
     @property
+    def oldest_sent_ms(self) -> float:
+        """Return when the oldest outstanding batch was first sent; infinity if there is none."""
+        return self._outstanding[0].handed_ms if self._outstanding else math.inf
+
+    @property
     def in_flight_bytes(self) -> int:
         """Return the request bytes of all commands that wait for their replies."""
         return self._bytes

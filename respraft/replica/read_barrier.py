@@ -44,7 +44,7 @@ class ReadBarrier:
         self._stale: list[CommandGroup] = []  # Those of this turn.
         self._under_way = False  # A request was sent and is not answered.
         self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
-        self._refresh = False  # Stale reads need a new barrier soon.
+        self._refresh = False  # Stale reads, or `refresh`, need a new barrier soon.
         self._number = 0  # The number of the last request.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
         self._asked_ms = 0.0
@@ -57,6 +57,15 @@ class ReadBarrier:
     def is_waiting(self) -> bool:
         """Whether a request or reads wait for something."""
         return self._under_way or bool(self._gathering or self._confirmed)
+
+    @property
+    def awaited_index(self) -> Index:
+        """The highest confirmed index that is not applied; 0: there is none."""
+        return self._confirmed[-1][0] if self._confirmed else 0
+
+    def refresh(self) -> None:
+        """Request a barrier without reads, unless one is on its way. It advances `fresh_ms`."""
+        self._refresh |= not self.is_waiting
 
     def submit(self, group: CommandGroup) -> None:
         """Let a client's reads wait for the next request."""
@@ -96,6 +105,11 @@ class ReadBarrier:
         self._number += 1
         self._asked_ms = now_ms
         return self._number
+
+    def link_restored(self, peer: NodeId) -> None:
+        """Ask again at once if the link to the leader has come back. The request may be lost."""
+        if peer == self._target[0]:
+            self._ask_again()
 
     def confirmed(self, number: int, index: Index, now_ms: float) -> float | None:
         """Let the reads of a request run when `index` is applied.

@@ -68,6 +68,7 @@ from respraft.replica.message import (
 from respraft.replica.payload import KIND_LONG
 from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
+from respraft.replica.readiness import Readiness
 from respraft.replica.reads import Reads
 from respraft.replica.resignation import Resignation
 from respraft.replica.rollback_check import lives_in
@@ -173,6 +174,19 @@ class Replica:
         self._lookahead = Lookahead(machine)
         self.health = Health(core=core, client=config.client, linked=self.membership.linked, send=self._send)
         self._resignation = Resignation(core=core, health=self.health, transfer=self.leading.transfer)
+        self.readiness = self._new_readiness()
+
+    def _new_readiness(self) -> Readiness:
+        return Readiness(
+            core=self._core,
+            client=self._config.client,
+            barrier=self._barrier,
+            proposer=self._proposer,
+            gate=self.gate,
+            obstacle=self._obstacle,
+            status=self.status,
+            send=self._send,
+        )
 
     def _new_reads(self) -> Reads:
         return Reads(
@@ -219,6 +233,9 @@ class Replica:
         self._answers += self._proposer.tick(core.leader, core.term, self._now_ms)
         self._answers += self._barrier.tick(self._now_ms)
         self.membership.tick(self._now_ms)
+        if self.readiness.active:
+            self.readiness.tick(self._now_ms)
+            self.health.set_ready(self.readiness.is_ready)
 
     def idle_ticks(self) -> int:
         """Return how many of the next ticks and their turns have no work, if no input arrives.
@@ -230,6 +247,7 @@ class Replica:
             self._proposer.in_flight_bytes
             or not self._proposer.session
             or self._barrier.is_waiting
+            or self.readiness.is_trying
             or self.long_reads.is_waiting
             or self.level_wait.active
             or self.health.waited_ms
@@ -314,7 +332,10 @@ class Replica:
         if isinstance(message, ForwardRequest):
             self._forwarding.on_request(message)
         elif isinstance(message, ForwardRefusal):
-            self._forwarding.on_refusal(message)
+            if message.session:
+                self._forwarding.on_refusal(message)
+            else:
+                self.readiness.on_answer(sender)
         elif isinstance(message, AdminRequest):
             self.membership.on_request(message, self._now_ms)
         elif isinstance(message, AdminResponse):
@@ -369,6 +390,7 @@ class Replica:
         """Note that this node is connected to `peer`."""
         self.membership.link_up(peer)
         self._proposer.link_restored(peer.node_id)
+        self._barrier.link_restored(peer.node_id)
 
     def link_down(self, peer: NodeId) -> None:
         """Note that the link to `peer` has ended. The last messages may be lost."""
@@ -596,6 +618,27 @@ class Replica:
         if self.membership.closed:
             return Refusal.NO_CLUSTER
         return None
+
+    def _obstacle(self) -> str:
+        """Return why this node serves no clients, whatever the leader does, or ""."""
+        core, membership = self._core, self.membership
+        if membership.refused:
+            return f"refused by the cluster: {membership.refused}"
+        if self.health.stall:
+            return f"its disk hangs: the {self.health.stall} cannot be written"
+        if self.snapshots.state_is_wrong:
+            return "its data differs from that of the majority; waits for the data of the leader"
+        if self._loading:
+            return f"replaying the log: {self._applier.index} of {core.commit_index} entries applied"
+        if membership.removed:
+            return "was removed from the cluster"
+        if membership.waiting:
+            return "belongs to no cluster; waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN"
+        if core.configuration is None and core.leader == NOBODY:
+            return "the cluster has not formed yet; its first start needs all members"
+        if self.level_wait.active and core.leader != NOBODY:
+            return "waits for the leader to raise the feature level of the new cluster"
+        return ""
 
     def _look_at_health(self) -> None:
         """If the disk hangs, give up leadership, and refuse the clients that would wait for it in vain."""

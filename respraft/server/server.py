@@ -90,6 +90,7 @@ class Server:
         """
         self.node = node
         self.replica = node.replica
+        self.replica.readiness.active = True
         self.config = node.config
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.stop = stop

@@ -4,7 +4,8 @@ All slots belong to the leader, and the other nodes are its replicas. So clients
 the leader, may read from all nodes, and ask again when the leader has died. Any node would do, and none ever
 answers with MOVED.
 
-A replica whose disk hangs is left out, and so is one that is silent or has wrong data (`replica/health.py`).
+A replica that is silent or not ready is left out (`replica/readiness.py`). The leader never is: clients
+refuse a cluster in which a slot has no master.
 """
 
 import hashlib
@@ -152,9 +153,9 @@ def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
 @command("CLUSTER|INFO", arity=2, flags=STALE, differs=True)
 @_if_enabled
 def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return `cluster_state:ok` while this node knows a leader. The epoch is the Raft term."""
+    """Return `cluster_state:ok` while this node is ready. The epoch is the Raft term."""
     status = server.stats.raft_status()
-    usable = SLOTS if status.leader_addr else 0
+    usable = 0 if status.unready else SLOTS
     fields = {
         "cluster_state": "ok" if usable else "fail",
         "cluster_slots_assigned": SLOTS,

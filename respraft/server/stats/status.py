@@ -18,18 +18,15 @@ from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
 from respraft.raft.configuration import Configuration, Member
-from respraft.raft.message import NOBODY, Index, NodeId, Term
+from respraft.raft.message import Index, NodeId, Term
 from respraft.raft.ready import RaftStatus, Role
 from respraft.replica.conf_change import next_id, outcome_of
-from respraft.replica.health import Health
+from respraft.replica.health import UNREADY
 from respraft.replica.replica import Replica
 from respraft.replica.status import ReplicaStatus
 from respraft.server.stats.disk import free_bytes_of
 from respraft.server.stats.node_view import LinkFailure, LongCommand, NodeView
 from respraft.version import VERSION
-
-READY_ENTRIES_MAX: Final = 1000
-"""A node with more committed entries that are not applied is not ready, because its reads would wait."""
 
 LONG_COMMANDS_SHOWN: Final = 8
 
@@ -71,7 +68,7 @@ class MemberStatus:
     last_conn_secs: int | None
     """Seconds since the last connection was made; None if there was none."""
     problem: str = ""
-    """Why clients should not use it, although it is connected (`Health.problem_of`)."""
+    """Why clients should not use it, although it is connected: see `replica/health.py`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,6 +143,8 @@ class NodeStatus:
     origin: int = 0
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
+    unready: str = ""
+    """Why clients should not use this node; "" if it is ready."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -219,8 +218,9 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
     raft = state.raft
     log = node.log_store.status()
     peers = node.network.status()
-    members = _members(raft, peers, replica.health)
+    members = _members(raft, peers, replica)
     leader = next((member.client for member in members if member.id == raft.leader), None)
+    is_ready, reason = replica.readiness.check()
     return NodeStatus(
         node_id=node.node_id,
         replaces=node.log_store.identity().replaces,
@@ -262,6 +262,7 @@ def node_status(node: ConsensusNode[Any], *, data_differs: bool, unloadable_item
         link_failures=tuple(_link_failure(peer) for peer in peers.values() if peer.cause),
         peer_tls=node.config.peer.tls,
         origin=raft.configuration.origin if raft.configuration is not None else 0,
+        unready="" if is_ready else reason,
     )
 
 
@@ -305,35 +306,8 @@ def long_commands_of(state: ReplicaStatus) -> list[LongCommand]:
     ]
 
 
-def readiness(replica: Replica) -> tuple[bool, str]:
-    """Return whether clients should use this node, and the reason in one line."""
-    state = replica.status()
-    raft = state.raft
-    if state.refused:
-        return False, f"refused by the cluster: {state.refused}"
-    if state.stall:
-        return False, f"its disk hangs: the {state.stall} cannot be written"
-    if state.state_is_wrong:
-        return False, "its data differs from that of the majority; waits for the data of the leader"
-    if state.loading:
-        return False, f"replaying the log: {state.applied_index} of {raft.commit_index} entries applied"
-    if raft.configuration is None:
-        if state.waiting:
-            return False, "belongs to no cluster; waits for RAFT.CLUSTER INIT or RAFT.CLUSTER JOIN"
-        return False, "the cluster has not formed yet; its first start needs all members"
-    if raft.leader == NOBODY:
-        return False, "no leader is known"
-    if raft.commit_term < raft.term:
-        return False, f"does not know yet which entries are committed in term {raft.term}"
-    if raft.commit_index - state.applied_index > READY_ENTRIES_MAX:
-        return False, f"behind: {state.applied_index} of {raft.commit_index} entries applied"
-    if replica.level_wait.active:
-        return False, "waits for the leader to raise the feature level of the new cluster"
-    return True, f"ready: node {raft.id} is {raft.role} in term {raft.term}"
-
-
 def _members(
-    raft: RaftStatus, peers: Mapping[NodeId, PeerStatus], health: Health
+    raft: RaftStatus, peers: Mapping[NodeId, PeerStatus], replica: Replica
 ) -> tuple[MemberStatus, ...]:
     if raft.configuration is None:
         return ()
@@ -355,10 +329,16 @@ def _members(
                 conn_oks=peer.dial_oks if peer is not None else 0,
                 conn_errors=peer.dial_errors if peer is not None else 0,
                 last_conn_secs=int(age_s) if age_s >= 0 else None,
-                problem=health.problem_of(member.id),
+                problem=_problem_of(member.id, replica),
             )
         )
     return tuple(members)
+
+
+def _problem_of(node_id: NodeId, replica: Replica) -> str:
+    is_own = node_id == replica.identity.node_id
+    is_ready = replica.readiness.is_ready if is_own else replica.health.is_ready(node_id)
+    return replica.health.problem_of(node_id) or ("" if is_ready else UNREADY)
 
 
 def _link_failure(peer: PeerStatus) -> LinkFailure:

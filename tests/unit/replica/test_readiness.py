@@ -1,0 +1,168 @@
+"""A node is ready while the commands of its clients would work."""
+
+from collections.abc import Callable
+
+import msgspec
+import pytest
+
+from respraft.config import TICK_MS
+from respraft.raft.message import AppendRequest, AppendResponse, ReadIndexResponse
+from respraft.replica.message import ForwardRefusal, ForwardRequest
+from respraft.replica.readiness import TRIAL_INTERVAL_MS
+from respraft.resp.replies import OK
+from tests.unit.replica.cluster import Cluster, Node, Sent
+
+NOTICED_MS = 4100
+
+
+def ready_cluster(size: int = 3) -> Cluster:
+    cluster = Cluster(size, level=3)
+    for node in cluster.live():
+        node.replica.readiness.active = True
+    cluster.until(lambda: all(map(is_ready, cluster.live())), 100)
+    return cluster
+
+
+def is_ready(node: Node) -> bool:
+    return node.replica.readiness.is_ready
+
+
+def stays(cluster: Cluster, ms: int, condition: Callable[[], bool]) -> None:
+    for _ in range(ms // TICK_MS):
+        cluster.advance(TICK_MS)
+        assert condition()
+
+
+def is_large(sent: Sent) -> bool:
+    return len(msgspec.msgpack.encode(sent.message)) > 1400
+
+
+@pytest.mark.parametrize("size", [1, 3, 5])
+def test_an_idle_cluster_stays_ready_without_log_entries(size: int) -> None:
+    cluster = ready_cluster(size)
+    cluster.advance(500)
+    last_index = cluster.leader().core.last_index
+    stays(cluster, 5000, lambda: all(map(is_ready, cluster.live())))
+    assert cluster.leader().core.last_index == last_index
+
+
+FAULTS: dict[str, Callable[[Sent, int], bool]] = {
+    "hears nothing": lambda sent, node: sent.to == node,
+    "is not heard": lambda sent, node: sent.sender == node,
+    "gets only small messages": lambda sent, node: sent.to == node and is_large(sent),
+    "sends only small messages": lambda sent, node: sent.sender == node and is_large(sent),
+    "forwards nothing": lambda sent, node: sent.sender == node and isinstance(sent.message, ForwardRequest),
+    "gets no barrier": lambda sent, node: sent.to == node and isinstance(sent.message, ReadIndexResponse),
+    "gets no entries": lambda sent, node: sent.to == node and isinstance(sent.message, AppendRequest),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+def test_a_follower_is_unready_while_its_link_to_the_leader_is_faulty(fault: str) -> None:
+    cluster = ready_cluster()
+    leader, (node, other) = cluster.leader(), cluster.followers()
+    cluster.lose = lambda sent: FAULTS[fault](sent, node.id)
+    cluster.submit(leader.id, object(), ["SET k v"])
+    cluster.advance(NOTICED_MS)
+    stays(cluster, 2000, lambda: not is_ready(node) and is_ready(leader) and is_ready(other))
+    assert 2000 <= node.replica.readiness.cut_off_ms < 3200
+    assert not other.replica.health.is_ready(node.id) or other.replica.health.problem_of(node.id)
+    cluster.lose = lambda sent: False
+    cluster.until(lambda: is_ready(node), 1500)
+    assert node.replica.readiness.cut_off_ms == 0
+    assert other.replica.health.is_ready(node.id)
+    assert cluster.ask(node.id, "GET k") == [b"v"]
+
+
+def test_a_node_whose_batch_does_not_arrive_is_unready() -> None:
+    cluster = ready_cluster()
+    node = cluster.followers()[0]
+    cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest) and bool(sent.message.payloads)
+    cluster.submit(node.id, object(), ["SET k v"])
+    cluster.advance(NOTICED_MS)
+    stays(cluster, 3000, lambda: not is_ready(node))
+    assert "do not get through to the leader" in node.replica.readiness.check()[1]
+
+
+def test_no_node_is_ready_while_heartbeats_pass_and_nothing_is_committed() -> None:
+    cluster = ready_cluster()
+    leader = cluster.leader()
+    cluster.lose = lambda sent: isinstance(sent.message, AppendResponse)
+    cluster.submit(leader.id, object(), ["SET k v"])
+    cluster.advance(NOTICED_MS)
+    assert not any(map(is_ready, cluster.live()))
+    assert leader.replica.readiness.check() == (False, "leads, but no quorum confirms its entries")
+
+
+def test_a_node_that_waits_for_a_snapshot_is_unready() -> None:
+    cluster = ready_cluster()
+    leader, node = cluster.leader(), cluster.followers()[0]
+    cluster.crash(node.id)
+    cluster.advance(1000)
+    assert cluster.ask(leader.id, "SET k v") == [OK]
+    cluster.compact(leader)
+    cluster.restart(node.id)
+    node.replica.readiness.active = True
+    stays(cluster, 2000, lambda: not is_ready(node))
+    assert leader.wants == [node.id]
+    assert "snapshot" in node.replica.readiness.check()[1]
+
+
+@pytest.mark.parametrize("phase_ms", [0, 400, 990])
+def test_an_election_makes_no_node_unready(phase_ms: int) -> None:
+    cluster = ready_cluster()
+    cluster.advance(phase_ms)
+    cluster.crash(cluster.leader_id())
+    stays(cluster, 5000, lambda: all(map(is_ready, cluster.live())))
+
+
+def test_a_barrier_that_is_lost_with_its_link_does_not_hold_up_reads() -> None:
+    cluster = ready_cluster()
+    leader, node = cluster.leader(), cluster.followers()[0]
+    cluster.lose = lambda sent: sent.sender == node.id
+    cluster.until(lambda: node.replica.readiness.is_trying)
+    cluster.lose = lambda sent: False
+    node.replica.link_up(cluster.identity(leader))
+    assert cluster.ask(node.id, "GET k") == [None]
+
+
+def test_a_draining_node_is_unready_at_once_and_serves() -> None:
+    cluster = ready_cluster()
+    node = cluster.followers()[0]
+    node.replica.readiness.draining = True
+    assert node.replica.readiness.check() == (False, "is stopping")
+    cluster.advance(TICK_MS)
+    assert not cluster.leader().replica.health.is_ready(node.id)
+    assert cluster.ask(node.id, "SET k v") == [OK]
+    assert node.replica.readiness.cut_off_ms == 0
+
+
+def test_a_trial_makes_no_node_send_a_batch_twice() -> None:
+    cluster = ready_cluster()
+    node = cluster.followers()[0]
+    before = node.replica.counters.forwards_sent
+    for _ in range(2 * TRIAL_INTERVAL_MS // TICK_MS):
+        cluster.submit(node.id, object(), ["INCR k"])
+        cluster.advance(TICK_MS)
+    assert node.replica.counters.forwards_sent - before == 2 * TRIAL_INTERVAL_MS // TICK_MS
+    assert node.replica.counters.forwards_refused == 0
+
+
+def test_a_leader_that_ignores_the_padding_answers_a_trial() -> None:
+    """Releases before 0.4.0 do."""
+    cluster = ready_cluster()
+    answers = []
+
+    def strip(sent: Sent) -> bool:
+        message = sent.message
+        if isinstance(message, ForwardRefusal):
+            answers.append(message)
+        if not isinstance(message, ForwardRequest) or not message.padding:
+            return False
+        bare = msgspec.structs.replace(message, padding=b"")
+        cluster.wire.append(Sent(sent.to, sent.sender, sent.incarnation, bare))
+        return True
+
+    cluster.lose = strip
+    stays(cluster, 5000, lambda: all(map(is_ready, cluster.live())))
+    assert answers and not any(answer.padding for answer in answers)
