@@ -297,6 +297,7 @@ class RocksStateStore(StateStore):
         ranges = self.reclaimer.weigh_ranges(cleared)
         with self.reclaimer.flushing:
             self._clear_and_ingest(path, cleared)
+            self._walker = Walker(self._database)
             self.reclaimer.note(samples, ranges)
 
     def _clear_and_ingest(self, path: Path, cleared: Sequence[tuple[bytes, bytes]]) -> None:
@@ -324,7 +325,6 @@ class RocksStateStore(StateStore):
             path.unlink()
         except Exception as error:
             raise StorageFailed(f"cannot add {path} to the state database: {error}") from error
-        self._walker = Walker(self._database)
 
     def dead_bytes(self) -> int:
         return self.reclaimer.dead_bytes

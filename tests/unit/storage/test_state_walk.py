@@ -1,6 +1,7 @@
 """Iterations jump over deleted rows, and still yield exactly the rows that are there."""
 
 import random
+from contextlib import closing
 from itertools import islice
 
 import pytest
@@ -92,3 +93,17 @@ def test_each_run_of_deleted_rows_is_searched_once(store, reverse):
         walk = walker.backwards if reverse else walker.forwards
         assert sorted(walk(b"k", b"l", values=False)) == [key(number) for number in range(250, 5000, 500)]
         assert walker.searches == (10 if reverse else 11)
+
+
+@pytest.mark.parametrize("cleared", [[], [(key(0), key(10))]])
+@pytest.mark.parametrize("reverse", [False, True])
+def test_rows_that_a_worker_adds_to_a_passed_run_are_found(store, tmp_path, reverse, cleared):
+    change(store, {key(number): b"" for number in range(200)})
+    change(store, {key(number): None for number in range(200)})
+    assert list(store.keys(b"k", b"l", reverse=reverse)) == []
+    store.checkpoint(tmp_path / "copy")
+    with closing(CopyStateStore(tmp_path / "copy", block_cache_bytes=1 << 20)) as copy:
+        copy.write({key(100): b"new"}, cleared)
+        assert copy.save(tmp_path / "changes")
+    store.ingest(tmp_path / "changes", copy.cleared)
+    assert list(store.keys(b"k", b"l", reverse=reverse)) == [key(100)]
