@@ -22,6 +22,7 @@ from respraft.lua.state import (
     OutOfMemoryLate,
     State,
 )
+from respraft.lua.strings import LONG_BYTES
 from respraft.lua.values import to_error, to_integer, to_reply, up_to_zero
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
@@ -63,6 +64,17 @@ JUMPS_MAX: Final = 12_000
 so many. Code with more of them is too much work, so only a worker compiles it."""
 
 _JUMPS: Final = re.compile(rb"\b(?:or|and|elseif|break)\b")
+
+LONG_TOKENS_MAX: Final = 5000
+"""Long strings and names can collide (`strings.py`). Compiling then takes the square of their number: about
+0.2 s for so many. Only a worker compiles code with more of them."""
+
+_TOKEN: Final = re.compile(
+    rb"""(?:--)?\[(=*+)\[.*?(?:\]\1\]|\Z)|--[^\r\n]*|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|\b\w{%d,}"""
+    % LONG_BYTES,
+    re.DOTALL,
+)
+"""Comments, strings, and long names."""
 
 COMPILED_MAX: Final = 1000
 """So many scripts stay compiled. Others are compiled again."""
@@ -286,6 +298,15 @@ def _is_stopped(result: tuple[Any, ...]) -> bool:
     return _reason(result) not in (None, False, b"library")
 
 
+def _is_slow_to_compile(code: bytes) -> bool:
+    if len(code) > JUMPS_MAX and len(_JUMPS.findall(code)) > JUMPS_MAX:
+        return True
+    if len(code) <= LONG_BYTES * LONG_TOKENS_MAX:
+        return False
+    tokens = (match[0] for match in _TOKEN.finditer(code))
+    return sum([len(token) >= LONG_BYTES and token[:2] != b"--" for token in tokens]) > LONG_TOKENS_MAX
+
+
 def _not_compiled(mistake: bytes) -> ReplyError:
     return to_error(b"ERR Error compiling script (new function): " + mistake)
 
@@ -412,7 +433,7 @@ class _Runner:
         if len(code) > CODE_BYTES_MAX:
             return b"the code is too long: at most %d bytes" % CODE_BYTES_MAX
         is_counted = self._compat.charges_lua_operands and not self._limits.is_unlimited
-        if is_counted and len(code) > JUMPS_MAX and len(_JUMPS.findall(code)) > JUMPS_MAX:
+        if is_counted and _is_slow_to_compile(code):
             raise too_much_work()
         if len(self._compiled[0]) + len(self._compiled[1]) >= COMPILED_MAX:
             self._renew()

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 
 from respraft import compat
-from respraft.lua.interpreter import JUMPS_MAX, Interpreter
+from respraft.lua.interpreter import JUMPS_MAX, LONG_TOKENS_MAX, Interpreter
 from respraft.resp.errors import ReplyError
 from tests.unit.commands.redis_server import REFERENCE
 from tests.unit.engine.test_long_limits import Node, script, words
@@ -14,6 +14,9 @@ from tests.unit.lua.host import run
 from tests.unit.lua.test_versions import compare
 
 SLOW_STEPS = [step for step in steps() if step.too_many]
+
+TOKEN_FORMS = ["'\\'%032d'", '"--%032d"', "[=[]]%032d]=]", "{a%032d = 1}"]
+LONG_TOKENS = [TOKEN_FORMS[number % 4] % number for number in range(LONG_TOKENS_MAX + 1)]
 
 OPERANDS = """
 local calls, text, number, none, plain = {}, 'a', 1.5, nil, {}
@@ -95,8 +98,9 @@ def test_what_is_charged_has_the_replies_and_errors_of_redis() -> None:
     [
         "local a if a then return a" + " or a" * (JUMPS_MAX + 1) + " end return 1",
         "local a if a then " + "a=a..a..a..a..a " * 4000 + "end return 1",
+        "local _ = {" + ", ".join(LONG_TOKENS) + "} return 1",
     ],
-    ids=["a long chain of jumps", "no room for the charges"],
+    ids=["a long chain of jumps", "no room for the charges", "many long strings"],
 )
 def test_a_worker_compiles_what_the_event_loop_cannot(code: str) -> None:
     assert Node(level=3).first_try(script(code)) == 1
@@ -106,3 +110,8 @@ def test_a_worker_compiles_what_the_event_loop_cannot(code: str) -> None:
     library = f"#!lua name=l\nredis.register_function('f', function() {code} end)"
     assert node.run_long(words("FUNCTION", "LOAD", library)) == b"l"
     assert node.run_long(words("FCALL", "f", 0)) == 1
+
+
+def test_comments_and_short_strings_do_not_make_a_script_long() -> None:
+    line = "_ = 'a' -- it's a comment of more than 32 bytes\n--[[ and so is this one, too, isn't it ]]\n"
+    assert Node(level=4).first_try(script("local _ " + line * (LONG_TOKENS_MAX + 1) + "return 1")) == 1
