@@ -59,7 +59,7 @@ def on_heartbeat(state: RaftState, request: HeartbeatRequest) -> None:
     state.clock.follow(request.time_ms)
     state.bind(request.promise_ms)
     lost_index = 0
-    if state.rollback is None:
+    if not rollback.is_in_doubt(state, request.commit_index):
         # The leader names only entries that this node has confirmed to it, so the logs agree up to there.
         state.commit_to(request.commit_index)
     elif request.commit_index > state.commit_index:

@@ -196,8 +196,8 @@ class HeartbeatResponse(msgspec.Struct, tag=8, array_like=True, frozen=True, omi
     term: Term
     round: Count
     wall_ms: TimeMs
-    # The heartbeat has named this entry, which the follower has lost (`rollback.py`). Releases before 0.4.0
-    # ignore it.
+    # The heartbeat has named this entry, which the follower may have lost (`rollback.py`). Releases before
+    # 0.4.0 ignore it.
     lost_index: Index = 0
 
 

@@ -11,6 +11,10 @@ probes it like a new follower. A leader before 0.4.0 ignores that, and the node 
 
 **The end.** The node has on disk all that a leader has committed, including an entry of that leader's term.
 
+**A doubt.** An older copy may have entries of an earlier term where the node has confirmed others. So a
+heartbeat commits only in a log that has an entry of its term, or as far as this process has accepted appends.
+Otherwise the leader is told to probe, too.
+
 The driver keeps `RaftState.rollback` on disk, so that a restart does not bring the vote back. Without a proof
 there is no protection: a new leader does not know what the node has confirmed to earlier ones.
 """
@@ -34,7 +38,17 @@ def look_for_proof(state: RaftState, request: HeartbeatRequest) -> None:
 def may_vote_for(state: RaftState, request: PreVoteRequest | VoteRequest) -> bool:
     """Return whether the candidate has all committed entries that this node may have lost."""
     lost = state.rollback
-    return lost is None or request.sender == lost.leader or request.last_term > lost.term
+    if lost is None or request.last_term > lost.term:
+        return True
+    # A leader can commit an entry before its own disk has it, and lose it in a crash.
+    return request.sender == lost.leader and request.last_index >= lost.index
+
+
+def is_in_doubt(state: RaftState, index: Index) -> bool:
+    """Return whether the log may differ from the leader's at an entry that a heartbeat names."""
+    if state.rollback is not None:
+        return True
+    return state.log.last_term != state.term and index > state.agreed_index
 
 
 def appended(state: RaftState, request: AppendRequest, match_index: Index) -> None:

@@ -72,6 +72,7 @@ class RaftState:
     # A disk that was set back (`rollback.py`).
     rollback: Rollback | None = None  # This node has lost entries that it had confirmed.
     regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
+    agreed_index: Index = 0  # This process has seen that the log agrees with this term's leader up to here.
 
     def __init__(
         self,
@@ -243,6 +244,7 @@ class RaftState:
         self.clock.enter_term(term)
         self.durable_messages.clear()
         self.accepted = None
+        self.agreed_index = 0
 
     def reset_election_timer(self) -> None:
         """Draw a random election timeout from [n, 2n), so that two nodes seldom campaign together.
@@ -342,6 +344,7 @@ class RaftState:
         if self.accepted is not None:
             match_index = max(match_index, self.accepted[1])
         self.accepted = (self.leader, match_index)
+        self.agreed_index = max(self.agreed_index, match_index)
 
     def answer_read(self, asker: NodeId, token: object, index: Index) -> None:
         """Answer a reader. Index 0 refuses the read."""

@@ -96,6 +96,52 @@ def test_entries_of_an_older_term_on_the_copy_are_not_committed() -> None:
     assert cluster.ask(victim.id, "GET key", "GET other") == [None, b"1"]
 
 
+def test_entries_of_an_older_term_are_not_committed_if_the_copy_has_entered_the_new_one() -> None:
+    cluster = Cluster()
+    victim = cluster.leader()
+    cluster.lose = is_append
+    cluster.submit(victim.id, 0, ["SET key never-committed"])
+    cluster.advance(10)
+    for _ in range(10):
+        victim.core.propose(b"")
+    cluster.advance(20)
+    cluster.crash(victim.id)
+    cluster.lose = lambda _: False
+    cluster.until(cluster.leader_id)
+    cluster.ask(cluster.leader_id(), "SET other 1")
+    cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest) or is_append(sent)
+    cluster.restart(victim.id)
+    cluster.advance(300)
+    assert victim.core.term == cluster.leader().core.term
+    set_back = snapshot_of(cluster, victim)
+    cluster.lose = lambda sent: isinstance(sent.message, ForwardRequest)  # No peer learns of this life.
+    cluster.advance(300)
+    cluster.lose = lambda _: False
+    set_back()
+    cluster.advance(1000)
+    assert cluster.ask(victim.id, "GET key", "GET other") == [None, b"1"]
+
+
+def test_it_does_not_elect_that_leader_without_the_write() -> None:
+    cluster = Cluster()
+    leader, (victim, other) = cluster.leader(), cluster.followers()
+    lose_unsynced, set_back = snapshot_of(cluster, leader), snapshot_of(cluster, victim)
+    cluster.ask(leader.id, "SET key acknowledged")  # Two followers commit it without the leader's disk.
+    cluster.advance(50)
+    cluster.lose = is_append
+    set_back()
+    cluster.until(lambda: victim.core.rollback is not None)
+    cluster.crash(other.id)
+    lose_unsynced()
+    cluster.lose = lambda _: False
+    cluster.advance(5000)
+    assert leader.core.role is not Role.LEADER
+
+    cluster.restart(other.id)
+    cluster.until(lambda: victim.core.rollback is None)
+    assert cluster.ask(victim.id, "GET key") == [b"acknowledged"]
+
+
 def test_under_a_leader_of_an_older_release_it_waits_for_the_next_one() -> None:
     cluster, leader, victim, behind = with_lost_write()
     cluster.crash(leader.id)
