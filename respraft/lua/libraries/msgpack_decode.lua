@@ -98,6 +98,23 @@ local CONTAINERS = {
     [0xDE] = { read_map, 2 }, [0xDF] = { read_map, 4 },
 }
 
+-- <charges_lua_operands>
+
+local _, _, _, _, bulk = ...
+local charge_nils, FEW_ENTRIES = bulk.charge_nils, 256
+
+local function read_long_map(text, position, length, depth)
+    if length > FEW_ENTRIES then
+        charge_nils(text, position, length < #text / 2 and length or #text / 2)
+    end
+    local map, behind = read_map(text, position, length, depth)
+    return map, behind
+end
+
+CONTAINERS[0xDE][1], CONTAINERS[0xDF][1] = read_long_map, read_long_map
+
+-- </charges_lua_operands>
+
 -- Make a function that returns the value at `position`, and the position behind it.
 local function new_reader(depth_max, too_deep)
     return function(text, position, depth)
