@@ -134,6 +134,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            # A stopping pod serves until services and load balancers have taken it out. This is not in the ConfigMap,
+            # because pods of release 0.3.0 do not start with the key.
+            - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
             - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
             - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7001"}
           ports:

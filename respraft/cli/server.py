@@ -1,8 +1,8 @@
 """The process of `respraft server`: one node with its ports, until SIGTERM or SIGINT.
 
 Start: open and check the data directory, then listen for peers, clients and HTTP.
-Stop: transfer leadership, accept no new clients, answer the commands in flight, flush the state, close the
-log.
+Stop: transfer leadership, turn unready, serve for `node.drain_ms`, accept no new clients, answer the commands
+that have arrived, flush the state, close the log.
 A removed node with `cluster.rejoin_after_removal` stops likewise, and the process executes itself again.
 """
 
@@ -70,6 +70,9 @@ loop would delay the thread that writes the log by up to 5 ms.
 
 DRAIN_S: Final = 5.0
 """How long a stopping node waits for the commands in flight."""
+
+LAST_JOBS_S: Final = 2.0
+"""After `node.drain_ms`, how long workers can still report the jobs that they have taken."""
 
 _AGAIN: Final = -1
 """In place of an exit status: the process starts again."""
@@ -207,10 +210,25 @@ async def _run(
             _in_background(_end_beside_twin(node, server.stats.run_id, end), undo)
         await stop.wait()
         _log.info("stopping")
+        stop.clear()
         await node.hand_over()
+        node.replica.readiness.draining = True
+        if config.node.drain_ms and statuses == {EXIT_OK}:
+            await _serve_on(server, config.node.drain_ms / 1000, stop)
+            await node.hand_over()  # It may have been elected meanwhile.
         await server.drain(DRAIN_S)
     _log.info("stopped. All acknowledged writes are on disk")
     return max(statuses)
+
+
+async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> None:
+    """Serve while load balancers take this node out, and then while workers finish their jobs."""
+    _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(hurry.wait(), seconds)
+    server.close_blocked()
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(hurry.wait(), min(seconds, LAST_JOBS_S))
 
 
 async def _end_beside_twin(

@@ -91,7 +91,7 @@ def socket_mode(digits: int) -> int:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """[node]: the id, the data directory, the memory and the watchdog of this node."""
+    """[node]: the id, the data directory, the memory, the watchdog and the stop of this node."""
 
     data_dir: Path
     """Directory for the data of this node; no other node may use it. A relative path starts at the directory
@@ -114,6 +114,12 @@ class NodeConfig:
     """A node that is stuck for this many seconds in one command exits. A whole log entry may take 15 times as
     long. The last line of the node's log names the entry and the command. Waits for the disk or a processor,
     and pauses of the process, do not count. 0: never.
+    """
+
+    drain_ms: int = limit(0, 0, _DAY_MS)
+    """How long a stopping node goes on serving after it has turned unready. Make it longer than your load
+    balancer needs to notice that. Then blocked clients are closed, and workers have as long again, up to 2 s,
+    to finish their jobs. A second SIGTERM ends both waits.
     """
 
     def __post_init__(self) -> None:

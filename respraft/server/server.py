@@ -35,6 +35,7 @@ from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.gate import Gate
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
+from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.commit_hints import CommitHints
@@ -169,6 +170,10 @@ class Server:
         self.stats.pause_s = self.pause.remaining_s
         self.stats.clients_full = lambda: len(self.clients.by_id) >= self.config.client.max_clients
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
+        self.waiting = WaitingClients(
+            cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
+            is_stalled=lambda: self.replica.health.refuses_reads,
+        )
         self.watches = WatchedKeys(
             self.effects,
             holders_of=lambda key: self.ready_keys().holders_of(key),
@@ -272,13 +277,17 @@ class Server:
         path, mode = self.config.client.unixsocket, socket_mode(self.config.client.unixsocketperm)
         self._listeners.append(await Listener.open_unix(self.clients.accept, path, mode))
 
+    def close_blocked(self) -> None:
+        """Close the blocked clients, and take no new ones. So no worker gets another job from this node."""
+        self.waiting.takes_blocked = False
+        self.blocked.unblock_all(refusal_error(Refusal.NO_LEADER))
+
     async def drain(self, seconds: float) -> None:
-        """Accept no more clients, and wait up to `seconds` until the commands in flight are answered."""
+        """Accept no more clients, and close each one when it has its replies (`ConnectionRegistry.drain`)."""
         await self.cluster.close()
         for listener in self._listeners:
             listener.close()
         self.pause.end()  # First, because the commands that it held may block.
-        self.blocked.close()
         self.replica_waits.close()
         self.backups.close()
         await self.clients.drain(seconds)
@@ -380,8 +389,8 @@ class Server:
         self._commit_hints.tick()
         self._cache_guard.tick()
         self.sentinel_ports.tick()
-        if self.replica.health.refuses_reads:  # This node applies no push that would wake them.
-            self.blocked.unblock_all(refusal_error(Refusal.STALLED))
+        if self.waiting.must_leave:
+            self.clients.close_waiting()
 
     def _applied_index(self) -> int:
         return self.replica.applied_index

@@ -84,6 +84,8 @@ class Pods(Cluster):
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda found: own[found[1]], each["value"])
                 own[each["name"]] = self._local(node_id, value)
+        assert int(own["RESPRAFT_NODE_DRAIN_MS"]) > 0
+        own["RESPRAFT_NODE_DRAIN_MS"] = "100"  # No load balancer has to notice a stop.
         return {**os.environ, **INJECTED, **own, "PATH": f"{self._programs}:{os.environ['PATH']}"}
 
     def _local(self, node_id: int, text: str) -> str:

@@ -162,4 +162,4 @@ def test_shutdown_ends_a_wait_that_a_pause_has_held(make_cluster: ClusterFactory
         eventually(lambda: client.info("clients")["blocked_clients"] == 1)
         with socket.create_connection(stream.getpeername()) as other:
             other.sendall(b"SHUTDOWN\r\n")
-            assert connection.read().startswith("error: UNBLOCKED this node stops")
+            assert connection.read() == "the connection is closed"

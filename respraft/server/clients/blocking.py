@@ -23,7 +23,8 @@ through the log, or through a read barrier if it only reads. If a try finds noth
   has gone meanwhile, the element is lost with the reply, as with LPOP.
 * **XREADGROUP CLAIM** also waits for the time at which a pending entry has been idle for long enough. A timer
   brings a try then. This node only estimates the log's time: the try decides.
-* **A change of leader** does not end the wait. A try that was not executed is repeated.
+* **A change of leader** does not end the wait. A try that was not executed is repeated. If a wait ends with a
+  refusal, the client's connection is closed (`waiting.py`).
 * **A long write** holds up tries. A client whose keys are empty gets nil at its timeout. A client for whom a
   key has an element waits until the long write has ended, because nil would be wrong.
 """
@@ -383,15 +384,12 @@ class BlockedClients:
             self._withdraw(blocked)
             self._finish(blocked, None)
 
-    def close(self) -> None:
-        """End all waits, because this node stops."""
-        text = "this node stops. Connect to another one, and send the command again"
-        self.unblock_all(ReplyError("UNBLOCKED", text))
-
     def unblock_all(self, error: ReplyError) -> None:
-        """End all waits with an error."""
-        for client in list(self._by_client):
-            self.unblock(client, error)
+        """End all waits with an error. A client whose try may be executed gets its element, if any."""
+        for blocked in list(self._by_client.values()):
+            blocked.ending = error
+            if blocked.tried is None or self._withdraw(blocked) or blocked.reads:
+                self._finish(blocked, error)
 
     def unblock(self, client: Client, reply: Reply | None) -> bool:
         """End the wait of a client with a reply; None: as after a timeout. Return whether it waits."""

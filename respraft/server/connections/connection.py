@@ -33,6 +33,7 @@ from respraft.server.clients.auth import still_allowed
 from respraft.server.clients.gate import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking
+from respraft.server.clients.waiting import may_wait
 from respraft.server.commands import pubsub, sentinel
 from respraft.server.commands.client import unblock_client
 from respraft.server.commands.dispatch import execute
@@ -41,6 +42,7 @@ from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue, encode_with
 from respraft.server.connections.socket import ClientSocket
 from respraft.server.runtime.deferred import Deferred
+from respraft.server.runtime.refusals import is_refusal
 from respraft.server.runtime.scheduler import LOCAL_S_MAX, STEPS_A_SECOND
 
 LIGHT_COMMANDS: Final = 64
@@ -57,7 +59,7 @@ GIVEN_UP_MS: Final = 50.0
 side of the connection, as `nc` does, does so at once."""
 
 _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
-"""Ends the wait of a client that has gone, or whose user was deleted."""
+"""Ends the wait of a client that has gone, whose user was deleted, or whose node stops."""
 
 
 class ClientConnection(ClientSocket):
@@ -101,6 +103,7 @@ class ClientConnection(ClientSocket):
         """The user when the group in flight was checked. Another object now: the rules have changed."""
         self.tracking: Tracking | None = None
         self._ask: Ask | None = None  # What the local command in flight waits for.
+        self._may_wait = False  # The last local command blocks or subscribes (`clients/waiting.py`).
         self._submitted = 0  # Number of commands in the group in flight.
         self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
         self._replies_due = 0  # For what is in flight. A whole transaction counts once.
@@ -174,6 +177,13 @@ class ClientConnection(ClientSocket):
     def close_after_reply(self) -> None:
         """Execute no more commands, and close when the present replies are written."""
         self._closing = True
+
+    def finish(self) -> None:
+        """Answer the commands that have arrived, up to one that would block, and close."""
+        self._ended = True
+        self.end_wait()
+        if not self.in_flight:
+            self._when_idle()
 
     def stop(self) -> None:
         """Execute no more commands, answer those in flight, and close."""
@@ -388,13 +398,22 @@ class ClientConnection(ClientSocket):
         if self.tracking is not None:
             self._server.tracking.runs_local(self, definition, args)
         if isinstance(definition, ReplyError):
+            self._may_wait = False
             reply: LocalReply = definition
         else:
             self.last_local = definition.name
+            self._may_wait = may_wait(definition)
+            if self._may_wait and not self._server.waiting.takes(definition):
+                return self._hang_up()
             reply = execute(self._server, self, args, definition)
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()
         return self._conclude(reply)
+
+    def _hang_up(self) -> bytes:
+        """Close the connection in place of a reply, and execute no later command. Return no bytes."""
+        self._closing = True
+        return b""
 
     def _conclude(self, reply: LocalReply) -> bytes | None:
         """Return the bytes of the reply to a local command. None: the command waits for something first."""
@@ -413,6 +432,8 @@ class ClientConnection(ClientSocket):
         if isinstance(reply, Deferred):
             self._await(reply)
             return None
+        if self._may_wait and is_refusal(reply):
+            return self._hang_up()
         return b"" if isinstance(reply, NoReply) else self._encode([reply]) + self._release_messages()
 
     def _await(self, reply: Deferred) -> None:
@@ -465,9 +486,8 @@ class ClientConnection(ClientSocket):
             data = self._encode([*replies, *[error] * (answer.count - len(replies))], len(replies))
         elif self.user is not self._asked_as and group is not None:
             data = self._encode(still_allowed(group, replies, self._queue.check, self._queue.on_refused))
-        elif replies and replies[0] is _ABANDONED:
-            self._queue.clear()
-            data = b""
+        elif group is None and (replies[0] is _ABANDONED or (self._may_wait and is_refusal(replies[0]))):
+            data = self._hang_up()
         else:
             data = self._encode(replies)
         if data is None:

@@ -11,6 +11,7 @@ from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.gate import Gate
+from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
 from respraft.server.runtime.output_limits import OutputLimits
 from respraft.server.runtime.scheduler import Scheduler
@@ -24,6 +25,7 @@ class Owner(ServerView, Protocol):
     limited_log: LimitedLog
     output_limits: OutputLimits
     scheduler: Scheduler
+    waiting: WaitingClients
 
     @property
     def may_only_read(self) -> Callable[[Command], bool]:

@@ -12,6 +12,7 @@ from respraft.net.unix_socket import path_in
 from respraft.node.replies import give
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer
+from respraft.resp.errors import no_leader
 from respraft.resp.requests import RequestLimits
 from respraft.server.clients.gate import host_of
 from respraft.server.cluster.fanout import client_id
@@ -191,14 +192,35 @@ class ConnectionRegistry:
             ):
                 client.abort()
 
+    def close_waiting(self) -> None:
+        """Close blocked clients and subscribers, because this node cannot serve them."""
+        server = self._server
+        server.blocked.unblock_all(no_leader())
+        for client in list(self.by_id.values()):
+            if client in server.replica_waits:
+                client.end_wait()
+            elif server.subscriptions.has(client) or client in server.change_feed:
+                client.stop()
+
     async def drain(self, seconds: float) -> None:
-        """Wait up to `seconds` until the commands in flight are answered, and close all connections."""
+        """Close each connection when its commands are answered.
+
+        A client that keeps sending is cut short after half of `seconds`. Its commands in flight then have
+        `seconds`.
+        """
+        for client in list(self.by_id.values()):
+            client.finish()
+        await self._until_all_gone(seconds / 2)
         for client in list(self.by_id.values()):
             client.stop()
+            client.end_wait()
+        await self._until_all_gone(seconds)
+        self.abort()
+
+    async def _until_all_gone(self, seconds: float) -> None:
         if self.by_id:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._all_gone.wait(), seconds)
-        self.abort()
 
     def abort(self) -> None:
         """Close all connections at once."""

@@ -27,6 +27,8 @@ _ERRORS: Final = {
     Refusal.OUTCOME_UNKNOWN: errors.outcome_unknown,
 }
 
+_CODES: Final = frozenset(["BUSY", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "TIMEOUT"])
+
 _CHANGE_CODES: Final = {
     ChangeInProgress.__name__: "INPROG",
     IdUsed.__name__: ID_USED,
@@ -52,6 +54,11 @@ def refusal_error(refusal: Refusal, *, no_cluster: str = NO_CLUSTER) -> ReplyErr
             "SCRIPT KILL or FUNCTION KILL",
         )
     return _ERRORS[refusal]()
+
+
+def is_refusal(reply: object) -> bool:
+    """Tell whether a reply is an error of `refusal_error`: it is about this node, not about the command."""
+    return isinstance(reply, ReplyError) and reply.code in _CODES
 
 
 def change_error(done: ChangeDone) -> ReplyError:

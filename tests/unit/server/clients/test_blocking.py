@@ -371,6 +371,18 @@ def test_a_node_without_a_leader_does_not_say_that_there_is_no_element() -> None
     assert isinstance(reply.reply, ReplyError) and reply.reply.code == "CLUSTERDOWN"
 
 
+@pytest.mark.parametrize("line", ["BLPOP a 0", "BLPOP empty 0", "XREAD BLOCK 0 STREAMS s $"])
+def test_all_waits_end_without_a_leader_and_take_nothing(line: str) -> None:
+    node = Node()
+    node("RPUSH a 1")
+    node.stands_still = True
+    reply = node.wait(line)
+    node.blocked.unblock_all(node.refusal_error(Refusal.NO_LEADER))
+    assert code_of(reply) == "CLUSTERDOWN"
+    node.go_on()
+    assert node.keyspace("LLEN a") == 1
+
+
 def test_a_key_takes_memory_each_time_that_a_command_names_it() -> None:
     node = Node(keys_bytes_max=4 * KEY_BYTES)
     with pytest.raises(ReplyError, match="too many keys"):

@@ -26,6 +26,7 @@ from respraft.server.clients.gate import Gate
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import Tracking, TrackingTable
+from respraft.server.clients.waiting import WaitingClients
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
@@ -345,6 +346,7 @@ class FakeServer:
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
         self.gate = Gate(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
+        self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.pause = Pause(timers, ignore)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
         self.watches = WatchedKeys(

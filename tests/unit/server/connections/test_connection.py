@@ -4,6 +4,7 @@ import asyncio
 import tracemalloc
 from collections.abc import Sequence
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -672,6 +673,39 @@ def test_a_stopping_node_answers_commands_in_flight_and_closes(peer: Peer) -> No
     assert peer.transport.closed == ""
     peer.answer(OK)
     assert (peer.take(), peer.transport.closed) == (b"+OK\r\n", "closed")
+
+
+def test_a_finishing_connection_answers_all_commands_that_have_arrived(peer: Peer) -> None:
+    peer.send("SET a 1")
+    peer.send("SET b 1")
+    peer.connection.finish()
+    peer.answer(OK)
+    assert peer.transport.closed == ""
+    peer.answer(OK)
+    assert (peer.take(), peer.transport.closed) == (b"+OK\r\n" * 2, "closed")
+
+
+REFUSALS = [each for each in Refusal if each is not Refusal.NOT_HANDED_OVER]
+
+
+@pytest.mark.parametrize("refusal", REFUSALS)
+@pytest.mark.parametrize("line", ["BLPOP a 1", "XREAD BLOCK 1000 STREAMS s $", "RAFT.WATCH a"])
+def test_a_waiting_client_is_closed_in_place_of_a_refusal(peer: Peer, line: str, refusal: Refusal) -> None:
+    owner = peer.owner
+    owner.refusal, owner.blocked = refusal, SimpleNamespace(wait=lambda *_: owner.deferred)
+    peer.send("TIME", line, "TIME")
+    owner.deferred.resolve(owner.refusal_error(refusal))
+    peer.owner.next_pass()
+    assert (peer.take(), peer.transport.closed) == (b"$4\r\nTIME\r\n", "closed")
+
+
+@pytest.mark.parametrize("line", ["LPOP a", "XREAD STREAMS s 0", "ACL SETUSER me"])
+def test_other_commands_get_their_refusal_after_a_subscription(peer: Peer, line: str) -> None:
+    peer.send("SUBSCRIBE a")
+    peer.take()
+    peer.owner.refusal = Refusal.NO_LEADER
+    peer.send(line)
+    assert (peer.take(), peer.transport.closed) == (b"-CLUSTERDOWN No raft leader\r\n", "")
 
 
 def test_later_commands_wait_for_a_deferred_reply(peer: Peer) -> None:
