@@ -23,7 +23,7 @@ from tests.simulation.model import Reply
 
 Command = tuple[bytes, ...]
 
-NOT_EXECUTED: Final = ("CLUSTERDOWN", "BUSY", "LOADING", "NOCLUSTER", "OOM", "UNBLOCKED")
+NOT_EXECUTED: Final = ("CLUSTERDOWN", "BUSY", "LOADING", "NOCLUSTER", "OOM")
 """Error codes which promise that the command did nothing."""
 UNKNOWN: Final = "TIMEOUT"
 
@@ -34,6 +34,7 @@ PATIENCE_S: Final = 120.0
 ELECTION_S: Final = 0.5
 """The shortest election timeout by default."""
 CONNECT_S: Final = 2.0
+RECONNECT_S: Final = 0.05
 OPERATIONS_PER_KEY: Final = 150
 KINDS: Final = (b"r", b"r", b"c", b"e", b"e", b"l")
 """Registers, a counter, keys that expire, a lock: one of each generation."""
@@ -158,7 +159,7 @@ class Client(threading.Thread):
         try:
             self._connection = Connection(self._node.client_port, self.reply_s)
         except OSError:
-            self._stopping.wait(0.05)
+            self._stopping.wait(RECONNECT_S)
 
     def _close(self) -> None:
         if self._connection is not None:
@@ -197,7 +198,10 @@ class Client(threading.Thread):
                 yield reply
         except OSError as error:
             since = sent if isinstance(error, TimeoutError) else self._well
-            if self._places.disturbances(self._node) == since:
+            after_fault = self._places.well_for_s() < time.monotonic() - sent_s + REPLY_S
+            if waits and after_fault and not isinstance(error, TimeoutError):
+                self._stopping.wait(RECONNECT_S)  # A node without a quorum closes its waiting clients.
+            elif self._places.disturbances(self._node) == since:
                 noticed = self._record.late if isinstance(error, TimeoutError) else self._record.anomalies
                 noticed.append(
                     f"client {self._number} at node {self._node.node_id}, which nobody had touched: "

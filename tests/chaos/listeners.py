@@ -8,7 +8,7 @@ import itertools
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
-from tests.chaos.clients import Client, Connection, Places, Record
+from tests.chaos.clients import RECONNECT_S, Client, Connection, Places, Record
 
 CHANNEL: Final = b"news"
 LAST: Final = 0
@@ -80,5 +80,6 @@ class Subscriber(Client):
                     self.stop()
                 elif kind == b"message":
                     piece.append(int(text))
-        except OSError:  # A node that has missed messages disconnects its subscribers.
+        except OSError:  # A node that has missed messages, or is cut off, disconnects its subscribers.
             self._close()
+            self._stopping.wait(RECONNECT_S)
