@@ -15,7 +15,8 @@ from typing import Final
 
 from benchmarks.machine import end_servers_on_sigterm, examine
 from tests.chaos import report
-from tests.chaos.faults import FAULTS
+from tests.chaos.faults import FAULTS, OF_PACKETS
+from tests.chaos.firewall import Firewall, Unavailable
 from tests.chaos.results import RATE_MIN, Round, rate
 from tests.chaos.round import run
 from tests.chaos.world import Plan
@@ -50,6 +51,9 @@ def main() -> int:
     options = parser.parse_args()
     if unknown := set(options.only.split(",")) - set(names):
         parser.error(f"there is no fault {', '.join(unknown)}. There are: {', '.join(names)}")
+    firewall = _firewall()
+    if firewall is None and set(options.only.split(",")) <= {fault.__name__ for fault in OF_PACKETS}:
+        parser.error("this host can cause none of these faults")
     end_servers_on_sigterm()
     plan = Plan(
         only=frozenset(options.only.split(",")),
@@ -59,6 +63,7 @@ def main() -> int:
         older=options.older and options.older.resolve(),
         earlier_jobs=options.earlier_jobs,
         slot_s=max(1.0, 60 * options.minutes / SLOTS),
+        firewall=firewall,
     )
     arguments = [
         f"--{name.replace('_', '-')} {value}"
@@ -78,6 +83,14 @@ def main() -> int:
         options.report.write_text(report.page(rounds, about), encoding="utf-8")
     print(f"{report.verdict(rounds)}\nReport: {options.report}")
     return int(rate(rounds) < RATE_MIN or any(each.anomalies for each in rounds))
+
+
+def _firewall() -> Firewall | None:
+    try:
+        return Firewall()
+    except Unavailable as error:
+        print(f"Without the faults {', '.join(fault.__name__ for fault in OF_PACKETS)}: {error}.", flush=True)
+        return None
 
 
 def _round(seed: int, seconds: float, plan: Plan, parent: Path) -> Round:

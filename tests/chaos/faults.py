@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft.storage.log_payloads import PAYLOAD_BYTES_MIN
+from tests.chaos import firewall
 from tests.chaos.clients import PATIENCE_S
 from tests.chaos.ledger import RUNAWAY
 from tests.chaos.proxy import FREE, Rule
@@ -30,6 +31,8 @@ Fault = Callable[[World], None]
 JOIN_S: Final = 60.0
 ROOM_S: Final = 10.0
 """When a disk has room again, nodes take writes within this time."""
+RETRANSMIT_S: Final = 3.0
+"""After so long, TCP has sent lost packets again, or the node has replaced the connection."""
 ALL_OF_A_DISK: Final = 1 << 40
 
 
@@ -104,6 +107,39 @@ def flicker(world: World) -> None:
     for _ in range(world.rng.randint(1, 30)):
         world.proxy.set([tuple(world.rng.sample(ids, 2))], FREE, reset=True)  # type: ignore[list-item]
         world.pause(least_s, 3 * least_s)
+
+
+def one_way(world: World) -> None:
+    """For up to 10 s, all packets from or to a node are dropped, while those in the other direction pass."""
+    _drop(world, firewall.ALL)
+
+
+def lossy(world: World) -> None:
+    """For up to 10 s, a node loses up to 60 % of its packets in one direction."""
+    _drop(world, firewall.some(world.rng.choice((0.05, 0.3, 0.6))))
+
+
+def small_packets(world: World) -> None:
+    """For up to 10 s, only small packets pass from or to a node."""
+    _drop(world, firewall.LARGE)
+
+
+def _drop(world: World, match: str) -> None:
+    """Drop packets between a node and one or all others, for long enough that it must turn unready."""
+    assert world.plan.firewall is not None
+    numbers, leader = world.shuffled(world.members), world.leader()
+    if world.rng.random() < 0.5:
+        numbers.sort(key=lambda number: number != leader)
+    node, *others = [world.cluster.nodes[number] for number in numbers]
+    if world.rng.random() < 0.3:
+        others = [min(others, key=lambda other: other.node_id != leader)]
+    is_outward = world.rng.random() < 0.5
+    pairs = [(node, other) if is_outward else (other, node) for other in others]
+    world.note(f"{[(source.node_id, target.node_id) for source, target in pairs]}: drop {match or 'all'}")
+    with world.hurting(*numbers):
+        with world.plan.firewall.dropping(pairs, match):
+            world.pause(7, 10)
+        world.rest(RETRANSMIT_S, RETRANSMIT_S)
 
 
 def slow_disk(world: World) -> None:
@@ -362,10 +398,13 @@ def runaway(world: World) -> None:
         script.join(0.3)
 
 
+OF_PACKETS: Final[tuple[Fault, ...]] = (one_way, lossy, small_packets)
+
 FAULTS: Final[tuple[Fault, ...]] = (
     *(kill, kill, terminate, stop_and_go, stop_and_go),
     *(hand_over, flush, lost_disk, flipped_bit, grow_and_shrink, move, starve, little_room, restart_all),
     *(part, part, flicker, clock_jump),
+    *OF_PACKETS,
     *(slow_disk, slow_disk, hanging_disk, broken_disk, full_disk, failed_payload),
     *(kill_workers, kill_workers, runaway),
 )
@@ -377,6 +416,8 @@ def possible(world: World) -> list[Fault]:
     impossible: set[Fault] = set()
     if world.proxy is None:
         impossible |= {part, flicker}
+    if world.plan.firewall is None:
+        impossible.update(OF_PACKETS)
     if not world.clocks:
         impossible.add(clock_jump)
     if shutil.which("strace") is None:

@@ -11,6 +11,7 @@ from typing import Final
 from tests.chaos import check, faults, job_queue, ledger
 from tests.chaos.clients import TOTAL, Record
 from tests.chaos.crowd import Crowd
+from tests.chaos.readiness import Watchers
 from tests.chaos.results import Check, Latencies, Round
 from tests.chaos.world import BALLAST_BYTES, BALLAST_KEY, Plan, World
 from tests.simulation.all_types import DATABASES
@@ -43,8 +44,12 @@ def run(seed: int, directory: Path, seconds: float, plan: Plan) -> Round:
         crowd = Crowd(world, seed)
         result.began_s = time.monotonic()
         crowd.start()
-        hurt(world, seed, seconds)
+        watchers = Watchers(world)
+        hurt(world, seed, seconds, watchers)
         recover(world)
+        name, failed, wrong = watchers.judge()
+        result.checks.append(Check(name, failed, len(wrong)))
+        record.anomalies += wrong
         crowd.finish()
         result.ended_s = time.monotonic()
         judge(world, crowd, result)
@@ -85,7 +90,7 @@ def load(world: World) -> None:
             ask(b"CONFIG", b"SET", b"long-command-timeout", b"%d" % ledger.TIME_LIMIT_MS)
 
 
-def hurt(world: World, seed: int, seconds: float) -> None:
+def hurt(world: World, seed: int, seconds: float, watchers: Watchers) -> None:
     """Cause faults until the round ends, one or several at a time."""
     chosen = [fault for fault in faults.possible(world) if fault.__name__ in world.plan.only]
     many = world.rng.choice((1, 1, 2))
@@ -109,6 +114,7 @@ def hurt(world: World, seed: int, seconds: float) -> None:
     counted_s = time.monotonic()
     while time.monotonic() < ending_s and not world.over.wait(0.2):
         world.look_for_dead()
+        watchers.cover()
         if time.monotonic() - counted_s > COUNT_S:
             world.count_evictions()
             counted_s = time.monotonic()

@@ -8,6 +8,7 @@ from tests.chaos.check import divergences, ugly_lines
 from tests.chaos.job_queue import WAITING, WORKING, JobQueue, text_of
 from tests.chaos.ledger import KEYS, Ledger, audit, booking
 from tests.chaos.listeners import News
+from tests.chaos.readiness import Attempt, Look, longest_ready_s, outages
 from tests.chaos.workers import GROUP, MOVED, POPPED, STREAM, Jobs, production
 from tests.simulation.client import as_sent
 from tests.unit.commands.keyspace import Keyspace
@@ -166,3 +167,17 @@ def test_a_node_that_differed_is_found_unless_a_fault_damaged_it() -> None:
     assert divergences(text, (), ()) == lines
     assert divergences(text, {2}, {1}) == lines[2:]
     assert ugly_lines("internal error in the command GET (KeyError)")
+
+
+def test_readiness_counts_only_while_commands_fail_and_the_node_keeps_saying_so() -> None:
+    attempts = [
+        Attempt(0, 1, ""),
+        Attempt(2, 7, "TIMEOUT"),
+        Attempt(7, 10, "CLUSTERDOWN"),
+        Attempt(10, 11, ""),
+    ]
+    [outage] = outages(attempts)
+    assert outage == Attempt(2, 10, "TIMEOUT")
+    assert longest_ready_s([Look(second, True) for second in range(12)], outage) == 8
+    assert longest_ready_s([Look(second, second != 6) for second in range(12)], outage) == 3
+    assert longest_ready_s([Look(second, True) for second in (2, 3, 9, 10)], outage) == 1

@@ -18,6 +18,7 @@ import hiredis
 import redis
 
 from tests.chaos.clients import ELECTION_S, PATIENCE_S, Connection, Record
+from tests.chaos.firewall import Firewall
 from tests.chaos.proxy import Proxy
 from tests.chaos.results import Fault
 from tests.integration.clocks import clock_from, set_clock
@@ -58,6 +59,8 @@ class Plan:
     """So many times a list grows past 4 KiB and is emptied before the clients begin."""
     slot_s: float = 1.0
     """Latencies are summed up for intervals of this length."""
+    firewall: Firewall | None = None
+    """None: this host cannot drop packets."""
 
 
 class World:
@@ -116,6 +119,7 @@ class World:
                 number: self._environment(number, plan.older) for number in range(1, self.size + 1)
             },
             between=(lambda node: self.proxy.open(node.peer_port)) if self.proxy else None,  # type: ignore[union-attr]
+            group_of=plan.firewall.mark if plan.firewall else None,
         )
         self._row_caches: Final = {number: draw.choice(ROW_CACHE_BYTES) for number in self.cluster.nodes}
         for number in self.cluster.nodes:

@@ -62,6 +62,8 @@ class NodeProcess:
     """The directory with the release of respraft that it runs."""
     advertised_port: int = 0
     """Where the others reach its peer port, if not there: somebody stands between."""
+    group: int | None = None
+    """The group id of its processes, if not that of this one."""
     process: subprocess.Popen[bytes] | None = None
     paused: bool = False
     ends: int = 0  # Raised before it is hurt and again when it is gone. Odd: it may go at any moment.
@@ -104,6 +106,7 @@ class Cluster:
         settings: Settings | None = None,
         environments: Mapping[int, Mapping[str, str]] | None = None,
         between: Callable[[NodeProcess], int] | None = None,
+        group_of: Callable[[int], int] | None = None,
     ) -> None:
         """Write the configurations; nothing runs before `start`.
 
@@ -113,6 +116,7 @@ class Cluster:
             settings: Keys that differ from the defaults, on every node.
             environments: Environment variables of single nodes, by id, over this process's own.
             between: Returns the port at which the others shall reach a node's peer port.
+            group_of: Returns the group id under which a node shall run. That needs root.
         """
         self.nodes: Final[dict[int, NodeProcess]] = {}
         for node_id in range(1, nodes + 1):
@@ -123,6 +127,7 @@ class Cluster:
             self.nodes[node_id] = node
         self._directory = directory
         self._between = between
+        self._group_of = group_of
         self._settings = settings or {}
         self._listed = list(self.nodes)
         for node in self.nodes.values():
@@ -152,6 +157,7 @@ class Cluster:
         node = self.nodes[node_id]
         assert not node.alive, f"node {node_id} runs already"
         node.paused = False
+        node.group = self._group_of(node_id) if self._group_of is not None else None
         with node.output.open("ab") as output:
             node.process = subprocess.Popen(
                 [sys.executable, "-m", "respraft", "server", "--config", str(self._config_path(node))],
@@ -162,6 +168,7 @@ class Cluster:
                 stderr=subprocess.STDOUT,
                 # A Ctrl-C at the terminal is for the tests, which then end the nodes themselves.
                 start_new_session=True,
+                group=node.group,
             )
 
     def newcomer(self, number: int, **settings: Mapping[str, int | str]) -> NodeProcess:
