@@ -1,6 +1,6 @@
 """`respraft member`: lists and changes the members with the RAFT commands.
 
-It talks only to the node that the operator names, which forwards a change to the leader. So the addresses
+A change goes only to the node that the operator names, which forwards it to the leader. So the addresses
 that the members announce need not be reachable from here.
 """
 
@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from respraft.cli.connect import first_answer, raft_status, servers_of
+from respraft.cli.member_stop import can_stop
 from respraft.cli.output import Failed, print_json, say, warn
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
@@ -89,6 +90,8 @@ def run(arguments: argparse.Namespace) -> int:
                 say(f"Node {arguments.id} is a voter.")
             case "remove":
                 _remove(connection, status, arguments.id, force=arguments.force)
+            case "can-stop":
+                can_stop(connection.server, arguments.id, is_joint=text_of(status["membership"]) == "joint")
             case _:
                 _transfer(connection, status, arguments.id)
     return EXIT_OK

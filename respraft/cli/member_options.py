@@ -59,6 +59,16 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         help="leave the check of the quorum to the leader, if the node that is asked has broken links",
     )
 
+    can_stop = add_tool(
+        actions,
+        "can-stop",
+        summary="tell whether a member may stop now",
+        description="Exit with 0 if a quorum of the other voters is ready and has caught up, so that the "
+        "cluster goes on without this member. Otherwise say why not, and exit with 1. Nothing is changed.",
+    )
+    add_address(can_stop)
+    can_stop.add_argument("id", type=_node_id, metavar="ID", help="id of the member")
+
     transfer = add_tool(
         actions,
         "transfer",

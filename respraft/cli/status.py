@@ -35,7 +35,7 @@ def table_of(nodes: Sequence[NodeView]) -> Table:
         table.add_column(column, justify="right", no_wrap=True)
     last_index = end_of_log(nodes)
     for node in nodes:
-        state = Text(printable(node.summary), "green" if node.takes_part else "red")
+        state = Text(printable(node.summary), "green" if node.is_ready else "red")
         row: list[str | Text] = [str(node.id), _text(node.address), state, _text(node.version)]
         if node.answers:
             row += [
@@ -55,8 +55,11 @@ def picture(nodes: Sequence[NodeView], verdict: Verdict) -> Group:
     if said := [*verdict.findings, *verdict.notes]:
         parts += ["", _list_of(said)]
     parts += ["", table_of(nodes)]
-    if level := level_of(nodes):
-        parts += ["", f"The feature level is {level}."]
+    level = level_of(nodes)
+    if facts := [
+        each for each in (verdict.margin, f"The feature level is {level}." if level else "") if each
+    ]:
+        parts += ["", *facts]
     if missed := [
         f"Node {each.id}: {each.unreached}." for each in nodes if each.unreached and not each.suspect
     ]:
@@ -87,6 +90,7 @@ def document_of(nodes: Sequence[NodeView], verdict: Verdict) -> dict[str, object
         "notes": verdict.notes,
         "leader_id": max(leaders, key=[node.leader for node in nodes].count, default=None),
         "feature_level": level_of(nodes) or None,
+        "survives_failures": verdict.survives,
         "members": [_member_of(node, last_index) for node in nodes],
     }
 
@@ -94,6 +98,7 @@ def document_of(nodes: Sequence[NodeView], verdict: Verdict) -> dict[str, object
 def _member_of(node: NodeView, last_index: int) -> dict[str, object]:
     reported = {
         "role": node.role,
+        "ready": node.is_ready,
         "leader_id": node.leader or None,
         "version": node.version,
         "last_index": node.last_index,

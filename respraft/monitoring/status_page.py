@@ -195,14 +195,14 @@ class StatusPage:
             works=verdict.works,
             headline=verdict.headline,
             findings=[printable(each) for each in verdict.findings],
-            notes=[printable(each) for each in verdict.notes],
+            notes=[printable(each) for each in (*verdict.notes, verdict.margin) if each],
             nodes=[
                 Row(
                     id=node.id,
                     address=printable(node.address) if everything else "",
                     state=node.summary,
                     version=node.version,
-                    works=node.takes_part,
+                    works=node.is_ready,
                     behind=max(0, last_index - node.applied_index) if node.answers else None,
                     disk_ms=round(node.fsync_ms, 1) if node.answers else None,
                     disk_free_bytes=node.disk_free_bytes if node.answers else None,

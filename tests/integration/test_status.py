@@ -49,6 +49,21 @@ def test_a_dead_node_is_shown_with_a_remedy(cluster: Cluster) -> None:
     assert len(survey_any(servers)) == 3
 
 
+def test_a_node_can_stop_only_while_the_others_are_a_quorum(cluster: Cluster) -> None:
+    victim, other = cluster.followers()
+
+    def can_stop(node_id: int) -> tuple[int, str]:
+        done = respraft("member", "can-stop", address(cluster, other), str(node_id))
+        return done.returncode, done.stdout + done.stderr
+
+    eventually(lambda: can_stop(victim)[0] == 0)
+    cluster.stop(victim)
+    code, said = can_stop(other)
+    assert code == 1
+    assert f"node {victim} gives no report (not running)" in said
+    assert can_stop(9)[0] == 2
+
+
 def test_a_user_who_may_not_ask_gets_an_error_and_no_verdict(cluster: Cluster, tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("pa55")

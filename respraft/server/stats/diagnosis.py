@@ -111,6 +111,10 @@ class Verdict:
     """What is wrong, and what to do. The worst one comes first."""
     notes: list[str] = field(default_factory=list)
     """What is going on, and is no problem."""
+    survives: int | None = None
+    """How many more voters may fail now. None: there is no quorum."""
+    margin: str = ""
+    """The same as a sentence."""
 
     @property
     def works(self) -> bool:
@@ -133,10 +137,19 @@ class Cluster:
         self.links: Final = LinkFindings(nodes)
         self.leader, followers = _leader_of(nodes)
         unheard = [node.id for node in self.voters if node.state == CONNECTED]
-        self.spare: Final = followers + len(unheard) - self.majority
+        last_index = end_of_log(nodes)
+        self.sound: Final = len(unheard) + sum(
+            node.is_ready and node.leader == self.leader and last_index - node.applied_index <= BEHIND_ENTRIES
+            for node in self.voters
+            if node.answers
+        )
+        """How many voters are ready and keep up."""
+        self.spare: Final = max(0, self.sound - self.majority)
         """How many more voters may fail."""
         # A leader without a quorum steps down. So a leader counts even if the tool knows none of its links.
-        self.has_quorum: Final = self.leader != 0 and (self.spare >= 0 or self.leader in unheard)
+        self.has_quorum: Final = self.leader != 0 and (
+            followers + len(unheard) >= self.majority or self.leader in unheard
+        )
         self.silent: Final = {node.id for node in self.voters if node.state == SILENT}
         self.is_cut_off: Final = not self.has_quorum and len(self.silent & self.links.nodes) >= self.majority
         self.has_formed: Final = len(nodes) > 1 or all(node.state not in _WITHOUT_LOG for node in nodes)
@@ -151,6 +164,16 @@ def judge(nodes: Sequence[NodeView]) -> Verdict:
         min((weight for weight, _ in said), default=Weight.NOTE),
         [text for weight, text in said if weight is not Weight.NOTE],
         [text for weight, text in said if weight is Weight.NOTE],
+        cluster.spare if cluster.has_quorum else None,
+        _margin(cluster) if cluster.has_quorum else "",
+    )
+
+
+def _margin(cluster: Cluster) -> str:
+    failures = {0: "no failure", 1: "1 failure"}.get(cluster.spare, f"{cluster.spare} failures")
+    return (
+        f"The cluster survives {failures} now. Ready voters: {cluster.sound} of {len(cluster.voters)}. "
+        f"Quorum: {cluster.majority}."
     )
 
 
@@ -199,6 +222,11 @@ def _no_quorum(cluster: Cluster) -> Iterator[str]:
             f"longer, the nodes cannot reach each other{f' (nodes {broken})' if broken else ''}: check the "
             "network and the firewalls between their peer addresses."
         )
+
+
+def _none_ready(cluster: Cluster) -> Iterator[str]:
+    if cluster.has_quorum and not any(node.is_ready or node.stall for node in cluster.nodes):
+        yield "The cluster has a leader, but no node is ready. Reads and writes wait."
 
 
 def _stuck_nodes(cluster: Cluster) -> Iterator[str]:
@@ -297,7 +325,10 @@ def _absences(cluster: Cluster) -> Iterator[str]:
     refuses = any(any(check(cluster)) for weight, check in _CHECKS if weight < Weight.WARNING)
     without = f" The cluster {'has a quorum' if refuses else 'works'} without it, {rest}."
     for node in cluster.nodes:
-        yield from _absence(cluster, node, without if node.voter and cluster.has_quorum else "")
+        is_needed = node.takes_part and cluster.sound < cluster.majority
+        yield from _absence(
+            cluster, node, without if node.voter and cluster.has_quorum and not is_needed else ""
+        )
 
 
 def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
@@ -326,6 +357,21 @@ def _absence(cluster: Cluster, node: NodeView, without: str) -> Iterator[str]:
         yield (
             f"Node {node.id} runs, but it is cut off from the leader, and its clients wait.{without} Check "
             "the network and the firewall between its peer address and the other nodes."
+        )
+    elif node.takes_part and node.unready and not node.stall and cluster.has_quorum:
+        yield (
+            f"Node {node.id} is not ready: {node.unready}.{without} Stop no other node meanwhile. If this "
+            "lasts, read its log, and check that its links to the other nodes carry large packets in both "
+            "directions."
+        )
+
+
+def _two_voters(cluster: Cluster) -> Iterator[str]:
+    """This is no finding: a script that adds one node after the other may wait for exit code 0."""
+    if len(cluster.voters) == 2:
+        yield (
+            "Warning: with two voters, the quorum needs both, so the cluster stops if either fails. Add a "
+            "third voter."
         )
 
 
@@ -505,6 +551,7 @@ def _all_clocks(cluster: Cluster) -> Iterator[str]:
 _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _stuck_nodes),  # It is the cause of the next ones.
     (Weight.DOWN, _no_quorum),
+    (Weight.DOWN, _none_ready),
     (Weight.NO_WRITES, lambda cluster: _hanging_disks(cluster, stops_writes=True)),
     (Weight.CUT_OFF, _cut_off),
     (Weight.NO_WRITES, _full_disks),
@@ -520,6 +567,7 @@ _CHECKS: Final[Sequence[tuple[Weight, Callable[[Cluster], Iterable[str]]]]] = (
     (Weight.WARNING, _weak_nodes),
     (Weight.WARNING, lambda cluster: _wrong_clocks(cluster.nodes)),
     (Weight.WARNING, _one_side),
+    (Weight.NOTE, _two_voters),
     (Weight.NOTE, _imports),
     (Weight.NOTE, _long_reads),
     (Weight.NOTE, lambda cluster: _long_write(cluster, refuses=False)),

@@ -104,6 +104,8 @@ class NodeView:
     """Of `HOST_PROBLEMS`."""
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
+    unready: str = ""
+    """Why it is not ready (`replica/readiness.py`). Releases before 0.4.0 do not tell."""
     age_ms: int = 0
     """The age of this report, if another node has passed it on."""
     unreached: str = ""
@@ -124,8 +126,15 @@ class NodeView:
         return self.state == CONNECTED or (self.state == UP and self.leader != 0)
 
     @property
+    def is_ready(self) -> bool:
+        """Whether it takes part, and gives no reason why a client's command would fail."""
+        return self.takes_part and not self.unready and not self.stall
+
+    @property
     def summary(self) -> str:
         """What the node does, in a word or two."""
         if self.stall:
             return "disk hangs"
+        if self.takes_part and self.unready:
+            return "not ready"
         return self.state if self.state != UP else self.role if self.leader else "no leader"

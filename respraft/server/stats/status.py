@@ -286,6 +286,7 @@ def view_of(status: NodeStatus) -> NodeView:
         data_differs=status.data_differs,
         unloadable_items=status.unloadable_items,
         imports=status.imports,
+        unready=status.unready[:DETAIL_CHARACTERS_MAX],
         peers_down=tuple(member.id for member in status.members if not member.connected),
         long_commands=status.long_commands,
         link_failures=status.link_failures,

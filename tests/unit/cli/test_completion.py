@@ -50,6 +50,7 @@ def test_zsh_accepts_its_script(tmp_path: Path) -> None:
 
 @pytest.mark.requires_tool("fish")
 def test_fish_completes_commands(tmp_path: Path) -> None:
-    text = f"{script(make_parser(), 'fish')}\ncomplete -C 'respraft st'"
-    done = subprocess.run(["fish", "-c", text], capture_output=True, text=True, check=True)
+    file = tmp_path / "test.fish"  # The script is too long for an argument.
+    file.write_text(f"{script(make_parser(), 'fish')}\ncomplete -C 'respraft st'")
+    done = subprocess.run(["fish", file], capture_output=True, text=True, check=True)
     assert done.stdout.split()[0] == "status"

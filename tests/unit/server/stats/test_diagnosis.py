@@ -248,3 +248,40 @@ def test_long_commands_are_shown_and_only_an_old_write_is_a_problem() -> None:
     ).findings
     assert "for 6.0 s" in finding
     assert "RAFT.KILL" in finding
+
+
+@pytest.mark.parametrize(
+    ("size", "changes", "survives"),
+    [
+        (1, {}, 0),
+        (2, {}, 0),
+        (3, {}, 1),
+        (4, {}, 1),
+        (5, {}, 2),
+        (4, {"voter": False}, 1),
+        (5, {"state": STOPPED}, 1),
+        (3, {"unready": "is stopping"}, 0),
+        (3, {"stall": "log"}, 0),
+        (3, {"applied_index": 1}, 0),
+        (2, {"state": STOPPED}, None),
+    ],
+)
+def test_only_voters_that_are_ready_and_keep_up_make_up_for_a_failure(
+    size: int, changes: dict[str, Any], survives: int | None
+) -> None:
+    nodes = [replace(NODES[0], id=number) for number in range(1, size + 1)]
+    assert judge([*nodes[:-1], replace(nodes[-1], **changes)]).survives == survives
+
+
+def test_two_voters_get_a_warning_that_does_not_change_the_exit_code() -> None:
+    verdict = judge([*NODES[:2], replace(NODES[2], voter=False)])
+    assert not verdict.findings
+    assert "the cluster stops if either fails. Add a third voter." in verdict.notes[0]
+
+
+def test_a_node_that_knows_the_leader_and_is_not_ready_is_a_finding() -> None:
+    unready = [replace(node, unready="behind: 1 of 9 entries applied") for node in NODES]
+    [finding] = judge([*NODES[:2], unready[2]]).findings
+    assert finding.startswith("Node 3 is not ready: behind: 1 of 9 entries applied.")
+    assert "no further node may fail" in finding
+    assert judge(unready).headline == "The cluster does not work."
