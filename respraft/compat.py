@@ -170,6 +170,10 @@ class Compat(_Level3):
         name its local variables as in Redis."""
         self.counts_steps: Final = level >= 4
         """The steps of a command have a limit, and count for its entry (`keyspace/budget.py`)."""
+        self.caps_entries_read: Final = level >= 4
+        """ENTRIESREAD of XGROUP is at most the number of added entries, as in Redis 8.8."""
+        self.weighs_groups: Final = level >= 4
+        """MEMORY USAGE of a stream counts its consumer groups."""
         self.drops_pending_in_bulk: Final = level >= 4
         """XGROUP DESTROY and DELCONSUMER delete many pending entries as ranges."""
 

@@ -160,9 +160,14 @@ def usage(ctx: Context, args: Args) -> int | None:
     if record.type in (HASH, SET, SORTED_SET):  # One row for each element.
         opened = ctx.open(_CLASSES[record.type], args[2])
         return size + opened.size + ROW_OVERHEAD_BYTES * len(opened)
-    for row, value in ctx.data.rows(int.from_bytes(record.reference[1:], "big")).items(held=False):
-        ctx.spend(1)
-        size += ROW_OVERHEAD_BYTES + len(row) + len(value)
+    number = int.from_bytes(record.reference[1:], "big")
+    maps = [ctx.data.rows(number)]
+    if record.type == STREAM and ctx.compat.weighs_groups:
+        maps.append(ctx.data.orders(number))
+    for rows in maps:
+        for row, value in rows.items(held=False):
+            ctx.spend(1)
+            size += ROW_OVERHEAD_BYTES + len(row) + len(value)
     return size
 
 

@@ -67,7 +67,7 @@ def xgroup_create(ctx: Context, args: Args) -> SimpleString:
     if len(args) > _CREATE_ARGS_MAX:
         raise wrong_subcommand("XGROUP", args[1])
     last_id = stream.last_id if args[4] == b"$" else parse_id(args[4])
-    if stream.create_group(name, last_id, entries_read) is None:
+    if stream.create_group(name, last_id, _capped(ctx, stream, entries_read)) is None:
         raise ReplyError("BUSYGROUP", "Consumer Group name already exists")
     ctx.save(key, stream, STREAM_EVENT, "xgroup-create")
     return OK
@@ -81,7 +81,7 @@ def xgroup_setid(ctx: Context, args: Args) -> SimpleString:
     if len(args) not in (5, 7):
         raise wrong_subcommand("XGROUP", args[1])
     group.last_id = stream.last_id if args[4] == b"$" else parse_any_id(args[4])
-    group.entries_read = entries_read
+    group.entries_read = _capped(ctx, stream, entries_read)
     group.save()
     ctx.notify(STREAM_EVENT, "xgroup-setid", args[2])
     return OK
@@ -321,6 +321,10 @@ def _claim(
 def _is_idle(ctx: Context, pending: Pending, idle_ms_min: int) -> bool:
     """Tell whether an entry was delivered long enough ago, or was released."""
     return idle_ms_min <= 0 or ctx.now_ms - pending.delivered_ms >= idle_ms_min or pending.consumer == NOBODY
+
+
+def _capped(ctx: Context, stream: Stream, entries_read: int) -> int:
+    return min(entries_read, stream.added) if ctx.compat.caps_entries_read else entries_read
 
 
 def _work_of_removal(group: Group) -> int:

@@ -72,6 +72,7 @@ ABSENT: Final = {
     **_lacks("JSON type", b"JSON."),
     **_lacks("probabilistic types except HyperLogLog", b"BF. CF. CMS. TDIGEST. TOPK."),
     **_lacks("time series", b"TS."),
+    **_lacks("tracking of hot keys", b"HOTKEYS"),
     **_lacks("search", b"FT."),
     **_lacks(
         "arrays",

@@ -200,3 +200,35 @@ def test_counters_do_not_wrap_around_at_level_2() -> None:
     assert keyspace("XINFO STREAM s")[b"entries-added"] == 2**63
     assert keyspace.refusal("XREADGROUP GROUP g c STREAMS s >").startswith("ERR internal error (error)")
     assert str(keyspace.run([b"RESTORE", b"copy", b"0", keyspace("DUMP s")])) == "ERR Bad data format"
+
+
+@pytest.mark.parametrize(("level", "read"), [(3, [9, 7]), (4, [2, 2])])
+def test_entries_read_is_at_most_the_entries_added_from_level_4(level: int, read: list[int]) -> None:
+    keyspace = Keyspace()
+    keyspace.machine.use_level(level)
+    for line in (
+        "XADD s 1-1 a b",
+        "XADD s 2-1 a b",
+        "XGROUP CREATE s g 0 ENTRIESREAD 9",
+        "XGROUP CREATE s h 0",
+    ):
+        keyspace(line)
+    keyspace("XGROUP SETID s h 1-1 ENTRIESREAD 7")
+    assert [group[b"entries-read"] for group in keyspace("XINFO GROUPS s")] == read
+
+
+@pytest.mark.parametrize("entries", [1, 500])
+def test_memory_usage_counts_groups_consumers_and_pending_entries(entries: int) -> None:
+    keyspace = Keyspace()
+    keyspace.machine.use_level(4)
+    keyspace.apply_all([[b"XADD", b"s", b"*", b"field", b"v" * 50]] * entries)
+    sizes = [keyspace("MEMORY USAGE s")]
+    for lines in (
+        ["XGROUP CREATE s g 0"],
+        [f"XGROUP CREATECONSUMER s g consumer-{number}" for number in range(300)],
+        ["XREADGROUP GROUP g consumer-1 STREAMS s >"],
+    ):
+        for line in lines:
+            keyspace(line)
+        sizes.append(keyspace("MEMORY USAGE s"))
+    assert sizes[0] < sizes[1] < sizes[2] - 300 * len("consumer-100") < sizes[2] < sizes[3] - 16 * entries

@@ -97,7 +97,7 @@ _GROUPS: Final[Words] = st.one_of(
     line(b"XGROUP", b"CREATE", _KEY, _GROUP, one_of(b"0 $ 1-1"), b"MKSTREAM"),
     joined(
         line(b"XGROUP", one_of(b"CREATE create SETID"), _KEY, _GROUP, _ID),
-        options(line(b"MKSTREAM"), line(b"ENTRIESREAD", one_of(b"0 1 3 9 -1 -2 x")), most=2),
+        options(line(b"MKSTREAM"), line(b"ENTRIESREAD", one_of(b"0 -1 -2 x")), most=2),
     ),
     line(b"XGROUP", b"SETID", _KEY, _GROUP, one_of(b"0 0 0 1-1 $ 2-1 +")),
     line(b"XGROUP", b"DESTROY", _KEY, one_of(b"g h h h")),
