@@ -33,9 +33,10 @@ USER 10001
 WORKDIR /data
 VOLUME /data
 EXPOSE 7001 7101 7201
-# /livez and not /readyz, because a node that waits for the other nodes must not be restarted.
+# /livez and not /readyz, because a node that waits for the other nodes must not be restarted. It ignores
+# HTTP_PROXY.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=30s --retries=3 \
-    CMD ["python", "-c", "import urllib.request; urllib.request.urlopen('http://127.0.0.1:7201/livez', timeout=2)"]
+    CMD ["python", "-c", "import urllib.request as r; r.build_opener(r.ProxyHandler({})).open('http://127.0.0.1:7201/livez', timeout=2)"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["respraft"]
 CMD ["server", "--config", "/etc/respraft/respraft.toml"]

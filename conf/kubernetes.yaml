@@ -18,8 +18,8 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  # Pods of release 0.2.0 read the ConfigMap `respraft`, and would not start with this one.
-  name: respraft-config
+  # Pods of earlier releases read a ConfigMap with another name, and would not start with this one.
+  name: respraft-settings
 data:
   # ID becomes the ordinal of the pod plus 1. It counts only for the three founders in `members`, until they lose
   # their volumes: `respraft member list` shows the real ids. Leave `members` as it is when you scale.
@@ -29,12 +29,12 @@ data:
     id = ID
     data_dir = "/data/node"
     [client]
-    listen = "0.0.0.0:7001"
+    listen = "*:7001"
     requirepass_file = "/secrets/client_password"
     [peer]
-    listen = "0.0.0.0:7101"
+    listen = "*:7101"
     [http]
-    listen = "0.0.0.0:7201"
+    listen = "*:7201"
     [cluster]
     id = "kubernetes"
     secret_file = "/secrets/cluster_secret"
@@ -112,7 +112,11 @@ spec:
       # No variables such as RESPRAFT_PORT for the services. Settings have names of the same form.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
       # Each pod needs a host of its own, so five replicas need five hosts.
       affinity:
         podAntiAffinity:
@@ -175,7 +179,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
-          configMap: {name: respraft-config}
+          configMap: {name: respraft-settings}
         - name: secrets
           secret: {secretName: respraft, defaultMode: 0440}
         - name: tmp

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from respraft.config.keys import BIND, PORT
 from respraft.config.schema import REQUIRED, MemberConfig
-from respraft.config.values import PORT_MAX, ConfigError, check_address, is_loopback, parse_address
+from respraft.config.values import ALL_HOSTS, PORT_MAX, ConfigError, check_address, is_loopback, parse_address
 
 DATA_DIR: Final = Path("respraft-data")
 CLUSTER_ID: Final = "respraft"
@@ -90,7 +90,7 @@ def _announce(values: dict[str, Any]) -> None:
         check_address(f"{section}.listen", values[f"{section}.listen"])
         host, port = parse_address(values[f"{section}.listen"])
         is_told = values.get(f"{section}.announce") or values.get(f"{section}.advertise")
-        if host in ("0.0.0.0", "::") and not is_told:
+        if host in ("0.0.0.0", "::", ALL_HOSTS) and not is_told:
             serves_others = (
                 section == "peer" or values.get("client.requirepass") or values.get("client.trust_network")
             )

@@ -136,7 +136,8 @@ class ClientConfig:
     """[client]: the port for Redis clients, and limits for them."""
 
     listen: str
-    """Address for Redis clients, host:port. Default: that in `cluster.members`, or 127.0.0.1:6379."""
+    """Address for Redis clients, host:port. Default: that in `cluster.members`, or 127.0.0.1:6379. For every
+    port, the host 0.0.0.0 means all addresses of IPv4, [::] those of IPv6, and * both."""
 
     tls: str = OFF
     """TLS on this port: "off", "optional" or "required". "optional" also serves connections without TLS, so

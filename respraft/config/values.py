@@ -11,6 +11,9 @@ KIB: Final = 1 << 10
 MIB: Final = 1 << 20
 GIB: Final = 1 << 30
 
+ALL_HOSTS: Final = "*"
+"""As the host of an address to listen on: all addresses of IPv4 and of IPv6."""
+
 NO_ADDRESS: Final = ""
 """Address of a port that a node does not open. Only possible in configurations that are made in code: a node
 of the library needs no Redis port and has no HTTP port."""
@@ -94,7 +97,8 @@ def is_loopback(host: str) -> bool:
 def is_wildcard(address: str) -> bool:
     """Return whether host:port stands for all addresses of a host, so that nobody can connect to it."""
     try:
-        return ipaddress.ip_address(parse_address(address)[0]).is_unspecified
+        host = parse_address(address)[0]
+        return host == ALL_HOSTS or ipaddress.ip_address(host).is_unspecified
     except ValueError:
         return False
 

@@ -18,6 +18,7 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Final
 
+from respraft.config.values import ALL_HOSTS
 from respraft.net.limited_log import LimitedLog
 from respraft.net.url import is_ip_address
 
@@ -89,8 +90,8 @@ class Resolver:
 
     async def resolve(self, host: str) -> list[str]:
         """Return the numeric addresses of a host. Raises LookupFailed."""
-        if is_ip_address(host):
-            return [host]
+        if numeric := _numeric(host):
+            return numeric
         with self._lock:
             name = self._name(host)
             lookup = self._begin(host, name)
@@ -102,8 +103,8 @@ class Resolver:
 
     def resolve_at_start(self, host: str, timeout_s: float = START_S) -> list[str]:
         """As `resolve`, but it blocks. No thread is left when it returns, so the process may fork."""
-        if is_ip_address(host):
-            return [host]
+        if numeric := _numeric(host):
+            return numeric
         lookup: Future[None] = Future()
         with self._lock:
             name = self._name(host)
@@ -202,3 +203,10 @@ async def _wait(lookup: Future[None], seconds: float) -> None:
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await ended.wait()
+
+
+def _numeric(host: str) -> list[str]:
+    """Return the addresses of a host that needs no lookup; none for a name."""
+    if host == ALL_HOSTS:
+        return ["0.0.0.0", "::"]
+    return [host] if is_ip_address(host) else []

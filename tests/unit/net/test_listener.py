@@ -7,9 +7,11 @@ import pytest
 import uvloop
 
 from respraft.config import OFF, OPTIONAL, REQUIRED, TlsConfig
+from respraft.config.values import is_wildcard
+from respraft.net.certificates import Certificates
 from respraft.net.listener import HANDLES, IDLE_S, PROBES, Listener
 from respraft.net.resolver import Resolver
-from respraft.net.tls import Certificates, Incoming
+from respraft.net.tls import Incoming
 from tests.integration.certificates import Files
 from tests.integration.ports import LOOPBACK, free_ports
 
@@ -98,3 +100,8 @@ def test_a_name_may_have_addresses_that_this_host_lacks() -> None:
     assert uvloop.run(port_for("192.0.2.1", LOOPBACK))
     with pytest.raises(OSError, match="cannot assign requested address"):
         uvloop.run(port_for("192.0.2.1"))
+
+
+def test_a_star_stands_for_the_addresses_of_both_families() -> None:
+    assert Resolver().resolve_at_start("*") == ["0.0.0.0", "::"]
+    assert is_wildcard("*:7001")
