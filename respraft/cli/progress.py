@@ -22,7 +22,7 @@ from respraft.logs import printable
 
 @contextmanager
 def shown(text: str, total: int | None, *, transient: bool = False) -> Iterator[Callable[[int], object]]:
-    """Show a bar until the context ends. Without a terminal, show one line at the end.
+    """Show a bar until the context ends. Without a terminal, show nothing.
 
     Args:
         text: What is being done.
@@ -57,7 +57,7 @@ def _shown(
 ) -> Iterator[Callable[[int], object]]:
     first = (SpinnerColumn(), TextColumn("{task.description}", markup=False))
     console = Console(stderr=True)
-    if transient and not console.is_terminal:
+    if not console.is_terminal:
         yield lambda _size: None
         return
     with Progress(*first, *columns, console=console, transient=transient) as progress:

@@ -203,14 +203,23 @@ def test_a_full_disk_under_the_help_is_a_failure_of_one_line(
     assert capsys.readouterr().err == "respraft: standard output cannot be written: No space left on device\n"
 
 
-def test_text_of_a_server_stays_text_in_tables_and_progress_bars(capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_of_a_server_stays_text_in_tables_and_progress_bars(capsys, monkeypatch) -> None:
     text = "[/x]\x1b\n"
     nodes = [NodeView(1, text, state=text, version=text)]
     Console(width=200).print(picture(nodes, judge(nodes)))
+    monkeypatch.setenv("FORCE_COLOR", "1")  # It makes any file a terminal.
+    monkeypatch.setenv("TERM", "xterm")
     with counted(text, 1):
         pass
     for shown in capsys.readouterr():
         assert r"[/x]\x1b\n" in shown and "\x1b\n" not in shown
+
+
+def test_redirected_output_has_no_progress_bar(capsys, monkeypatch) -> None:
+    monkeypatch.delenv("FORCE_COLOR", raising=False)
+    with counted("Reading", 1) as advance:
+        advance(1)
+    assert capsys.readouterr() == ("", "")
 
 
 @pytest.mark.parametrize(
