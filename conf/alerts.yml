@@ -340,6 +340,15 @@ groups:
             raise the memory limit or lower node.memory_bytes. hard_links: backups and snapshots can fail, so move the
             data directory to ext4 or XFS.
 
+      - alert: RespraftCertificateExpires
+        expr: respraft_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in tls.{{ $labels.file }} of {{ $labels.instance }} expires within 30 days, or has expired"
+          description: >-
+            Replace the file; that needs no restart. With an expired certificate, open connections stay, so the cluster
+            loses its quorum only when nodes restart.
+
       - alert: RespraftFileDescriptorsLow
         expr: (process_open_fds and on (job, namespace, instance) respraft:up) / process_max_fds > 0.8
         for: 5m

@@ -17,6 +17,7 @@ Exit codes:
 
 import argparse
 import logging
+import signal
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -34,9 +35,9 @@ from respraft.config.printing import effective, example
 from respraft.config.secrets import others_can_read
 from respraft.exit_codes import EXIT_ADDRESS_MISSING, EXIT_FAILED, EXIT_STORAGE_FAILED, EXIT_WRONG
 from respraft.logs import log_to_stderr
+from respraft.net.certificates import certificates_of
 from respraft.node.preflight import (
     AddressMissing,
-    check_certificates,
     check_data_dir,
     check_listeners,
     exposures,
@@ -287,9 +288,10 @@ def _server(arguments: argparse.Namespace) -> int:
     config = settings.configuration(arguments)
     with naming_origins(config.origins, config.file):
         check_data_dir(config)
-        check_certificates(config)
+        certificates = certificates_of(config)
         if arguments.check:
-            return _check(config)
+            return _check(config, certificates.warnings() if certificates else [])
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # Until the node runs. It reads its files anyway.
         check_listeners(config)
         log_to_stderr()
         for warning in _warnings(config):
@@ -301,11 +303,11 @@ def _server(arguments: argparse.Namespace) -> int:
         return serve(config)
 
 
-def _check(config: Config) -> int:
+def _check(config: Config, of_certificates: list[str]) -> int:
     """Print the settings, and what a start would warn of. The node may be running."""
     host = host_bytes()
     warnings = [*_warnings(config), shortage(fitted(config, host), host), *foreign_addresses(config)]
-    for warning in filter(None, (*warnings, socket_warning(config))):
+    for warning in filter(None, (*warnings, *of_certificates, socket_warning(config))):
         print(f"respraft: warning: {warning}", file=sys.stderr)
     with printing():
         print(effective(config), end="")

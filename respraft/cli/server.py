@@ -15,7 +15,9 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine, Iterator
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import uvloop
@@ -24,9 +26,10 @@ from respraft import version
 from respraft.backup.new_cluster import noted
 from respraft.commands.first_release import replay
 from respraft.commands.registry import lookup
-from respraft.config import MIB, Config, parse_address
+from respraft.config import MIB, Config, ConfigError, parse_address
 from respraft.config.memory import fitted, host_bytes, is_small, shortage
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
+from respraft.config.secrets import read_password
 from respraft.engine.command_stats import Meter
 from respraft.engine.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
@@ -190,16 +193,15 @@ async def _run(
         auto_join = AutoJoin(node, partial(end, _AGAIN)) if config.cluster.join and note is None else None
         node.replica.readiness.joining = partial(_joining, waits, node.replica)
         server = await _start(node, undo, end, events)
+        loop.add_signal_handler(signal.SIGHUP, _reload, node, server)
+        undo.callback(signal.signal, signal.SIGHUP, signal.SIG_IGN)
+        undo.callback(loop.remove_signal_handler, signal.SIGHUP)
         announcer = Announcer(node, settings, server.cluster, server.bus.sender(Topic.ADDRESSES))
         server.bus.receive(Topic.ADDRESSES, announcer)
         waits += [announcer] if auto_join is None else [auto_join, announcer]
-        _log.info(
-            "respraft %s: node %d of cluster %s serves clients on %s",
-            version.VERSION,
-            node.node_id,
-            node.cluster_id or "(none yet)",
-            config.client.listen,
-        )
+        name = f"node {node.node_id}" if node.node_id else "a new node"
+        name += f" of cluster {node.cluster_id}" if node.cluster_id else ""
+        _log.info("respraft %s: %s serves clients on %s", version.VERSION, name, config.client.listen)
         for each in waits:
             _in_background(each.run(), undo)
         if note is not None:
@@ -229,6 +231,21 @@ async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> Non
     server.close_blocked()
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(hurry.wait(), min(seconds, LAST_JOBS_S))
+
+
+def _reload(node: ConsensusNode[KeyspaceMachine], server: Server) -> None:
+    """Read the files with certificates and secrets again. Connections that have logged in stay."""
+    _log.info("SIGHUP: reading certificates and secrets again. Other settings need a restart")
+    node.read_credentials(forced=True)
+    client = node.config.client
+    if client.requirepass_file:
+        try:
+            password, raw = read_password("client.requirepass_file", Path(client.requirepass_file))
+        except ConfigError as error:
+            _log.error("%s. The old password stays in use", error)
+        else:
+            node.config = replace(node.config, client=replace(client, requirepass=password), raw_password=raw)
+            server.accounts.use_password(password, raw)
 
 
 async def _end_beside_twin(

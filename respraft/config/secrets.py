@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from respraft.config.file_watch import FileWatch
 from respraft.config.schema import SECRET_CHARACTERS_MIN, SECRETS_MAX
 from respraft.config.text import decode
 from respraft.config.values import ConfigError
@@ -39,42 +40,27 @@ class SecretFile:
     """The file with the cluster secret, which may change while the node runs."""
 
     def __init__(self, key: str, path: str, lines_max: int) -> None:
-        """Note the modification time of the file, if `path` is not empty. See `read_secrets`."""
+        """Note how the file is, if `path` is not empty. See `read_secrets`."""
         self._key = key
-        self._path = Path(path) if path else None
+        self._path = Path(path)
         self._lines_max = lines_max
-        self._changed_at = self._time()
+        self._watch = FileWatch(path, kept="The old secret stays in use")
 
-    def changed(self) -> str | None:
-        """Return the secret if the file has changed since the last call, and can be used."""
-        changed_at = self._time()
-        if self._path is None or changed_at == self._changed_at:
-            return None
-        self._changed_at = changed_at
-        try:
-            found = read_secrets(self._key, self._path, self._lines_max)
-        except ConfigError as error:
-            _log.error("%s. The old secret stays in use", error)
-            return None
+    def changed(self, *, forced: bool = False) -> str | None:
+        """Return the secret if the file has changed since the last call, or if `forced`, and can be used."""
+        return self._watch.read(self._read, forced=forced)
+
+    def _read(self) -> str:
+        found = read_secrets(self._key, self._path, self._lines_max)
         text = cluster_secrets(found)
         if min(map(len, text.split("\n"))) < SECRET_CHARACTERS_MIN:
-            _log.error(
-                "%s: a secret in %s has fewer than %d characters. The old secret stays in use",
-                self._key,
-                self._path,
-                SECRET_CHARACTERS_MIN,
+            raise ConfigError(
+                f"{self._key}: a secret in {self._path} has fewer than {SECRET_CHARACTERS_MIN} characters"
             )
-            return None
         if found.warning:
             _log.warning("%s", found.warning)
         _log.info("%s has changed: new connections use the new secret", self._key)
         return text
-
-    def _time(self) -> int:
-        try:
-            return self._path.stat().st_mtime_ns if self._path else 0
-        except OSError:
-            return -1
 
 
 def read_password(key: str, path: Path) -> tuple[str, str]:

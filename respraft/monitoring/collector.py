@@ -176,6 +176,10 @@ class Collector:
         metrics.WRITES_BLOCKED.labels("client_pause").set(view.pause_ms > 0)
         for cause in HOST_PROBLEMS:
             metrics.HOST_PROBLEM.labels(cause).set(cause in view.host_problems)
+        if (certificates := self._server.node.certificates) is not None:
+            metrics.CERTIFICATE_EXPIRY.clear()
+            for key, end_s in certificates.expiries.items():
+                metrics.CERTIFICATE_EXPIRY.labels(key).set(end_s)
 
     def _set_storage(self) -> None:
         server = self._server

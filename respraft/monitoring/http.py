@@ -28,9 +28,10 @@ from typing import Final, NamedTuple, Protocol, TypeAlias, cast
 
 from respraft.config import OFF, HttpConfig, parse_address
 from respraft.config.open_files import shares
+from respraft.net.certificates import Certificates
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import Listener
-from respraft.net.tls import Certificates, Incoming
+from respraft.net.tls import Incoming
 
 HEAD_BYTES_MAX: Final = 8 << 10
 """Maximum size of a request line with its header fields. Prometheus and curl send a few hundred bytes."""

@@ -3,23 +3,19 @@
 Each port has a mode (`client.tls`, `peer.tls`, `http.tls`). With "optional" a port serves both kinds of
 connections: TLS begins with a byte that neither Redis clients, nor nodes, nor HTTP clients begin with. So a
 running cluster can change to TLS, one node and one client at a time.
-
-The files are read again when they have changed. New connections use the new certificate, and existing ones
-stay open.
 """
 
 import asyncio
 import contextlib
-import logging
 import socket
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
-from respraft.config import OFF, OPTIONAL, ConfigError, TlsConfig
+from respraft.config import OFF, OPTIONAL
 from respraft.config.open_files import shares
+from respraft.net.certificates import Certificates, reason_of
 
 HANDSHAKE_S: Final = 10.0
 """How long the TLS handshake of a connection may take."""
@@ -38,72 +34,6 @@ RETRY_S: Final = 0.1
 _HANDSHAKE_RECORD: Final = b"\x16"
 """First byte of a TLS connection."""
 
-_log: Final = logging.getLogger("respraft.tls")
-
-
-class Certificates:
-    """The certificate of this node, and those that it trusts."""
-
-    def __init__(self, config: TlsConfig) -> None:
-        """Read the files.
-
-        Raises:
-            ConfigError: A file cannot be used.
-        """
-        self._config = config
-        self._read_at = self._changed_at()
-        self._read()
-
-    def _read(self) -> None:
-        config = self._config
-        self._clients = _serving(config, verify=config.verify_clients)
-        self._peers = _serving(config, verify=True) if config.ca_file else self._clients
-        self._outgoing = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        # Nodes are found by their addresses, and any of them may answer. The certificate authority (CA)
-        # vouches for them.
-        self._outgoing.check_hostname = False
-        _load(self._outgoing, config)
-        if not config.ca_file:
-            self._outgoing.verify_mode = ssl.CERT_NONE
-
-    def for_clients(self) -> ssl.SSLContext:
-        """Return the context for clients."""
-        self._renew()
-        return self._clients
-
-    def for_peers(self) -> ssl.SSLContext:
-        """Return the context for other nodes: they must have a certificate."""
-        self._renew()
-        return self._peers
-
-    def outgoing(self) -> ssl.SSLContext:
-        """Return the context for connections to other nodes."""
-        self._renew()
-        return self._outgoing
-
-    def _renew(self) -> None:
-        """Read the files again if they have changed. Keep what is in use if they are wrong."""
-        changed_at = self._changed_at()
-        if changed_at == self._read_at:
-            return
-        self._read_at = changed_at
-        try:
-            self._read()
-        except ConfigError as error:
-            _log.error("the TLS files have changed, but cannot be used: %s. The old ones stay in use", error)
-        else:
-            _log.info("new connections use the changed TLS files")
-
-    def _changed_at(self) -> tuple[int, ...]:
-        config = self._config
-        times = []
-        for name in (config.certificate_file, config.key_file, config.ca_file):
-            try:
-                times.append(Path(name).stat().st_mtime_ns if name else 0)
-            except OSError:
-                times.append(-1)
-        return tuple(times)
-
 
 class Outgoing:
     """How this node connects to one kind of port of other nodes."""
@@ -119,40 +49,6 @@ class Outgoing:
             return [None]
         context = self._certificates.outgoing()
         return [context, None] if self._mode == OPTIONAL else [context]
-
-
-def _serving(config: TlsConfig, *, verify: bool) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    _load(context, config)
-    context.verify_mode = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
-    return context
-
-
-def _load(context: ssl.SSLContext, config: TlsConfig) -> None:
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
-    key, name = "tls.certificate_file", config.certificate_file
-    try:
-        context.load_cert_chain(name, config.key_file or None, password=_no_password)
-        if config.ca_file:
-            key, name = "tls.ca_file", config.ca_file
-            context.load_verify_locations(name)
-    except ssl.SSLError as error:
-        text = f"{key}: {name} cannot be used: {_reason(error)}"
-        if error.reason == "KEY_VALUES_MISMATCH":
-            text = f"tls.key_file: the key does not belong to the certificate in {name}"
-        raise ConfigError(f"{text}. Use files in PEM format; the key must have no password") from error
-    except OSError as error:
-        names = " or ".join([each for each in (name, config.key_file) if each])
-        raise ConfigError(f"{key}: {names} cannot be read: {error.strerror}") from error
-
-
-def _no_password() -> str:
-    """Return no password, instead of asking on the terminal."""
-    return ""
-
-
-def _reason(error: ssl.SSLError) -> str:
-    return (error.reason or str(error)).replace("_", " ").lower()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,7 +165,7 @@ class TlsPort:
                 ssl_handshake_timeout=HANDSHAKE_S if with_tls else None,
             )
         except ssl.SSLError as error:
-            self._tls.warn(f"a TLS handshake has failed: {_reason(error)}")
+            self._tls.warn(f"a TLS handshake has failed: {reason_of(error)}")
         except OSError as error:  # Also TimeoutError.
             self._tls.warn(f"a connection has ended during its TLS handshake: {str(error) or 'closed'}")
         finally:

@@ -25,7 +25,7 @@ from typing import Final, Generic, NoReturn, TypeVar
 
 from respraft.config import SECRETS_MAX, Config
 from respraft.config.secrets import SecretFile
-from respraft.net.tls import Certificates
+from respraft.net.certificates import certificates_of
 from respraft.node.disk_probe import DiskProbes
 from respraft.node.driver import Driver
 from respraft.node.fatal import die_in_doubt, die_of_log, die_of_state
@@ -110,7 +110,7 @@ class ConsensusNode(Generic[M]):
             StorageFailed: The directory or a database cannot be opened.
         """
         self.config = config
-        self.certificates = Certificates(config.tls) if config.tls.certificate_file else None
+        self.certificates = certificates_of(config)
         """For all ports of the node."""
         self.give: Callable[[Iterable[Answer]], None] = give
         """Gives the answers of a turn to the clients."""
@@ -533,15 +533,21 @@ class ConsensusNode(Generic[M]):
             else:
                 self.replica.take_samples()
                 self.driver.take_timings()
-            secret = self._secret_file.changed()
-            if secret is not None:
-                self.network.secret = secret.encode()
+            self.read_credentials()
             connected = [peer.peer for peer in self.network.status().values() if peer.connected]
             status = self.replica.status()
             self._announcer.log_changes(status, connected)
             self._keep_house(status, connected)
             self._follow_level()
             self._rollback_note.update()
+
+    def read_credentials(self, *, forced: bool = False) -> None:
+        """Read the TLS files and the cluster secret again if they have changed, or if `forced`."""
+        if self.certificates is not None:
+            self.certificates.watch(forced=forced)
+        secret = self._secret_file.changed(forced=forced)
+        if secret is not None:
+            self.network.secret = secret.encode()
 
     def _follow_level(self) -> None:
         """Allow the formats on disk that the cluster's feature level has."""

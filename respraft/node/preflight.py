@@ -9,7 +9,6 @@ from typing import Final
 from respraft.config import REQUIRED, Config, ConfigError, is_exposed, parse_address
 from respraft.net.listener import bound_sockets
 from respraft.net.resolver import RESOLVER, LookupFailed
-from respraft.net.tls import Certificates
 from respraft.net.unix_socket import PATH_BYTES_MAX, is_stale
 
 UNIX_SOCKET: Final = "client.unixsocket"
@@ -165,12 +164,6 @@ def socket_warning(config: Config) -> str:
             raise refusal from error
         return "" if error.errno == errno.EADDRINUSE else str(refusal)
     return ""
-
-
-def check_certificates(config: Config) -> None:
-    """Raise ConfigError if a file of the section [tls] cannot be used."""
-    if config.tls.certificate_file:
-        Certificates(config.tls)
 
 
 def exposures(config: Config) -> list[str]:

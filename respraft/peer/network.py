@@ -31,9 +31,10 @@ from typing import Final, Generic
 
 from respraft.config import OFF, PeerConfig
 from respraft.config.open_files import shares
+from respraft.net.certificates import Certificates
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import Listener
-from respraft.net.tls import Certificates, Incoming, Outgoing
+from respraft.net.tls import Incoming, Outgoing
 from respraft.peer.codec import Codec
 from respraft.peer.dialer import Backoff, Dialer
 from respraft.peer.failure import Cause, cause_of_refusal

@@ -170,7 +170,7 @@ def main() -> None:
     port, and its numeric addresses.
     """
     record, limit_s, path, port, *hosts = sys.argv[1:]
-    for number in (signal.SIGINT, signal.SIGTERM):  # A node can get stuck while it stops, too.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):  # A node can get stuck while it stops.
         signal.signal(number, signal.SIG_IGN)
     log_to_stderr()
     places = [place for host in hosts for place in places_of(host, int(port))]

@@ -20,9 +20,9 @@ class Files:
         self.authority.cert_pem.write_to_path(self.authorities)
         self.issue()
 
-    def issue(self, authority: trustme.CA | None = None) -> None:
+    def issue(self, authority: trustme.CA | None = None, **options) -> None:
         """Write a new certificate for the nodes."""
-        issued = (authority or self.authority).issue_cert(LOOPBACK, "localhost")
+        issued = (authority or self.authority).issue_cert(LOOPBACK, "localhost", **options)
         issued.private_key_pem.write_to_path(self.key)
         self.certificate.write_bytes(b"".join(pem.bytes() for pem in issued.cert_chain_pems))
 

@@ -22,7 +22,7 @@ import redis
 import respraft
 from examples.counter import Counter
 from respraft.config import TlsConfig
-from respraft.net.tls import Certificates
+from respraft.net.certificates import Certificates
 from tests.integration.cluster import REPOSITORY, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK

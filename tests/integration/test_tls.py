@@ -1,8 +1,12 @@
 """TLS on all ports, with real certificates and clients."""
 
+import contextlib
+import signal
 import ssl
 import subprocess
 import sys
+import urllib.request
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -66,7 +70,7 @@ def test_certificates_are_replaced_while_the_cluster_runs(make_cluster: ClusterF
         assert serial_number(cluster, files) != before
         files.certificate.write_text("nonsense")
         assert serial_number(cluster, files) != before
-        assert "The old ones stay in use" in cluster.log_text(1)
+        assert "the old ones stay in use" in cluster.log_text(1)
         assert client.get("a") == b"1"
 
 
@@ -132,3 +136,47 @@ def test_the_command_line_uses_tls_with_a_user_for_backups(
         client.acl_setuser("saver", enabled=True, commands=["+@all"], keys=["*"])
     done("bigkeys", "--user", "saver", f"rediss://{place}", **trusts)
     done("bench", "--user", "saver", f"rediss://{place}", "--seconds", 0.01, "--clients", 2, **trusts)
+
+
+def test_status_metrics_and_check_tell_of_a_certificate_that_expires(
+    make_cluster: ClusterFactory, files: Files
+) -> None:
+    files.issue(not_after=datetime.now(UTC) + timedelta(days=4.5))
+    cluster = make_cluster(nodes=1, settings=files.settings("optional")).start()
+    node, text = cluster.nodes[1], "expires within 5 days"
+    for words in (["status", address(cluster, 1)], ["server", node.directory / "respraft.toml", "--check"]):
+        command = [sys.executable, "-m", "respraft", *map(str, words)]
+        said = subprocess.run(
+            command, cwd=REPOSITORY, capture_output=True, text=True, check=False, timeout=60
+        )
+        assert text in " ".join((said.stdout + said.stderr).split())
+    eventually(lambda: text in cluster.log_text(1))
+    with urllib.request.urlopen(f"http://{LOOPBACK}:{node.http_port}/metrics") as page:
+        assert b'respraft_certificate_expiry_timestamp_seconds{file="certificate_file"}' in page.read()
+
+
+def test_sighup_reads_the_password_again_and_keeps_the_connections(
+    make_cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    path = tmp_path / "password"
+    path.write_text("the first password")
+    cluster = make_cluster(nodes=1, settings={"client": {"requirepass_file": str(path)}})
+    cluster.launch(1)
+    port = cluster.nodes[1].client_port
+
+    def logs_in(password: str) -> bool:
+        with (
+            contextlib.suppress(redis.RedisError),
+            redis.Redis(port=port, password=password, retry=None) as new,
+        ):
+            return new.set("a", 1)
+        return False
+
+    eventually(lambda: logs_in("the first password"))
+    with redis.Redis(port=port, password="the first password") as earlier:
+        number = earlier.client_id()
+        path.write_text("the second password")
+        cluster.nodes[1].process.send_signal(signal.SIGHUP)
+        eventually(lambda: logs_in("the second password"))
+        assert not logs_in("the first password")
+        assert earlier.client_id() == number

@@ -24,6 +24,7 @@ def exposed_names() -> set[str]:
     """Return all names as Prometheus sees them, with _total, _bucket, _sum and _count."""
     metrics.PEER_CONNECTED.labels("2").set(1)
     metrics.PEER_FAILING.labels("2", "secret").set(0)
+    metrics.CERTIFICATE_EXPIRY.labels("ca_file").set(0)
     metrics.HOST_PROBLEM.labels("dns").set(0)
     metrics.WRITES_BLOCKED.labels("disk_full").set(0)
     metrics.FEATURE_LEVEL.labels("used").set(1)

@@ -126,8 +126,7 @@ class Accounts(EffectReceiver):
         self._dismiss = dismiss
         self._now_ms = now_ms
         self._log_max = log_max
-        password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
-        self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
+        self.use_password(requirepass, raw_password)
         self._users: Callable[[], Users | None] = lambda: None
         self._describe: Callable[[Any, str], bytes] = lambda _client, _command: b""
         self._wall_ms: Callable[[], int] = lambda: 0
@@ -144,6 +143,11 @@ class Accounts(EffectReceiver):
         """Denials, the newest one first."""
         self.denied: Counter[str] = Counter()
         """How many denials there were since the start, by their reason."""
+
+    def use_password(self, requirepass: str, raw_password: str) -> None:
+        """Set the password that the user `default` has until ACL SETUSER changes this user."""
+        password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
+        self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
 
     def follow(
         self,

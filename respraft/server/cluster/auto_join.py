@@ -183,7 +183,7 @@ class SelfJoining(Joining):
             if lost and not member[b"voter"] and member[b"becoming"] == b"voter":
                 with contextlib.suppress(NoAnswer, ReplyError):
                     words = ("RAFT.NODE", "REMOVE", str(int(member[b"id"])))
-                    await ask(address, *words, timeout_s=ASK_S, **self._login)
+                    await ask(address, *words, timeout_s=ASK_S, **self._login())
 
 
 class AutoJoin:

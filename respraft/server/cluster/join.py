@@ -29,6 +29,7 @@ import secrets
 import time
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 from respraft.config import Config, ConfigError, is_wildcard, parse_address
@@ -178,7 +179,7 @@ class Joining:
                 parse_address(address)
             except ConfigError as error:
                 raise ReplyError("ERR", f"invalid node address: {error}") from error
-        self._login = login_of(node)
+        self._login = partial(login_of, node)
         self._addresses = list(addresses)
         identity = node.log_store.identity()
         self._replaces = identity.replaces
@@ -228,7 +229,7 @@ class Joining:
         replaces = self._replaced(status)
         args += ["REPLACES", str(replaces)] if replaces else []
         try:
-            await ask(address, *args, timeout_s=ADD_S, **self._login)
+            await ask(address, *args, timeout_s=ADD_S, **self._login())
         except NoAnswer as error:
             _log.warning("joining: %s; asking again", error)
             return False
@@ -301,7 +302,7 @@ class Joining:
         The result is then {} if a node says that it belongs to no cluster, and None otherwise.
         """
         try:
-            status = fields_of(await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login))
+            status = fields_of(await ask(address, "RAFT.STATUS", timeout_s=ASK_S, **self._login()))
             if status[b"members"]:
                 return status
             errors.append(f"{address}: this node belongs to no cluster")

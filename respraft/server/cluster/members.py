@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Final
 
 from respraft.config import is_wildcard
@@ -92,7 +93,7 @@ class Cluster:
 
     def __init__(self, node: ConsensusNode[Any]) -> None:
         self._node = node
-        self._login = login_of(node)
+        self._login = partial(login_of, node)
         self._tasks: set[asyncio.Task[None]] = set()
         self._joining = False
 
@@ -221,8 +222,8 @@ class Cluster:
         args += ["ID", str(node_id)] if node_id != NOBODY else []
         args += [] if voter else ["LEARNER"]
         try:
-            await ask(address, *args, timeout_s=INVITATION_S, **self._login)
-            status = await ask(address, "RAFT.STATUS", timeout_s=INVITATION_S, **self._login)
+            await ask(address, *args, timeout_s=INVITATION_S, **self._login())
+            status = await ask(address, "RAFT.STATUS", timeout_s=INVITATION_S, **self._login())
             return [int(status[status.index(b"node_id") + 1]), self._node.cluster_id.encode()]
         except CannotConnect as error:
             raise ReplyError("ERR", f"invalid node address: {error}") from error

@@ -13,6 +13,7 @@ from typing import Final
 
 from respraft.config.values import MIB
 from respraft.engine.long_commands import WRITE
+from respraft.net.certificates import expiry_text
 from respraft.peer.failure import Cause
 from respraft.raft.clock import TOLERANCE_MS
 from respraft.replica.answer import Refusal
@@ -480,6 +481,11 @@ def _hosts(cluster: Cluster) -> Iterator[str]:
             yield (
                 f"Node {node.id} may use more memory than its container or host has, so it can be killed "
                 "under load. Raise the limit, or lower node.memory_bytes. A node needs at least 256 MiB."
+            )
+        for key, left_s in node.expiring:
+            yield (
+                f"The certificate in tls.{key} of node {node.id} {expiry_text(left_s)}. With an expired one, "
+                "open connections stay, but new ones are refused. Replace the file before you restart a node."
             )
         if HARD_LINKS in node.host_problems:
             yield (

@@ -420,6 +420,12 @@ HOST_PROBLEM: Final = Gauge(
     ["cause"],
     registry=REGISTRY,
 )
+CERTIFICATE_EXPIRY: Final = Gauge(
+    "respraft_certificate_expiry_timestamp_seconds",
+    "Unix time at which the node's TLS certificate ('certificate_file') or its CA ('ca_file') expires.",
+    ["file"],
+    registry=REGISTRY,
+)
 PEER_FAILING: Final = Gauge(
     "respraft_peer_failing",
     "1 if this node's last attempt to connect to the peer has failed for this cause (see RAFT.STATUS).",

@@ -102,6 +102,8 @@ class NodeView:
     """It refuses new connections."""
     host_problems: tuple[str, ...] = ()
     """Of `HOST_PROBLEMS`."""
+    expiring: tuple[tuple[str, int], ...] = ()
+    """The keys of its TLS files that expire soon, each with the seconds that are left by its clock."""
     imports: int = 0
     """Running imports, whose keys only their sources expire."""
     unready: str = ""

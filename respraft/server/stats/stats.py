@@ -114,6 +114,7 @@ class Stats:
             pause_ms=round(self.pause_s() * 1000),
             refusal=self.refusal.name,
             clients_full=self.clients_full(),
+            expiring=self._node.certificates.expiring() if self._node.certificates else (),
         )
 
     def snapshots(self) -> list[SnapshotStatus]:

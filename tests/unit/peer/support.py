@@ -10,7 +10,7 @@ import msgspec
 import uvloop
 
 from respraft.config import PeerConfig
-from respraft.net.tls import Certificates
+from respraft.net.certificates import Certificates
 from respraft.peer.codec import Buffer, Codec
 from respraft.peer.interface import Identity, Introduction, Objection
 from respraft.peer.network import PeerNetwork

@@ -11,7 +11,7 @@ import trustme
 
 from respraft.config import TlsConfig
 from respraft.config.open_files import shares
-from respraft.net.tls import Certificates
+from respraft.net.certificates import Certificates
 from respraft.peer.codec import MESSAGE, encode_frame
 from respraft.peer.handshake import Dialing
 from tests.integration.ports import free_ports

@@ -1,0 +1,55 @@
+"""Reads files of the configuration again when they have changed: certificates and secrets."""
+
+import logging
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+from respraft.config.values import ConfigError
+
+RETRY_S: Final = 2.0
+"""Files that could not be used are read again so often, because not every repair changes them."""
+
+_Content = TypeVar("_Content")
+
+_log: Final = logging.getLogger("respraft.node")
+
+
+class FileWatch:
+    """Some files that are read together."""
+
+    def __init__(self, *names: str, kept: str) -> None:
+        """Note how the files are now. Empty names are left out. `kept` ends the log line of a failure."""
+        self._paths = [Path(name) for name in names if name]
+        self._kept = kept
+        self._seen = self._look()
+        self._failure = ""
+        self._retry_s = 0.0
+
+    def read(self, load: Callable[[], _Content], *, forced: bool = False) -> _Content | None:
+        """Return what `load` returns, if the files may have changed. Log its ConfigError, and return None."""
+        seen = self._look()
+        is_new = forced or seen != self._seen
+        if not self._paths or not (is_new or (self._failure and time.monotonic() >= self._retry_s)):
+            return None
+        self._seen = seen
+        try:
+            content = load()
+        except ConfigError as error:
+            if is_new or str(error) != self._failure:
+                _log.error("%s. %s", error, self._kept)
+            self._failure, self._retry_s = str(error), time.monotonic() + RETRY_S
+            return None
+        self._failure = ""
+        return content
+
+    def _look(self) -> list[tuple[int, ...]]:
+        seen: list[tuple[int, ...]] = []
+        for path in self._paths:
+            try:
+                file = path.stat()
+                seen.append((file.st_ino, file.st_size, file.st_mtime_ns, file.st_ctime_ns))
+            except OSError:
+                seen.append(())
+        return seen
