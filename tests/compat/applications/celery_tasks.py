@@ -18,3 +18,8 @@ def double(number: int) -> int:
 def total(numbers: list[int]) -> int:
     note("total")
     return sum(numbers)
+
+
+@app.task
+def write_down(text: str) -> None:
+    note(text)

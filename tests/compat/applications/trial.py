@@ -124,7 +124,13 @@ class Trial:
 
     def wait_for_notes(self, count: int) -> None:
         """Wait until the application has done so much."""
-        eventually(lambda: self._alive() and len(self.notes()) >= count, what=f"{count} notes")
+        eventually(lambda: self.all_run() and len(self.notes()) >= count, what=f"{count} notes")
+
+    def all_run(self) -> bool:
+        """Return True, or fail if a process of the application has ended."""
+        for process in self._processes:
+            assert process.poll() is None, f"{process.args!r} ended with exit code {process.returncode}"
+        return True
 
     def kill_leader(self) -> None:
         """SIGKILL the node that leads."""
@@ -145,11 +151,6 @@ class Trial:
 
     def _url(self, node_id: int) -> str:
         return f"redis://{LOOPBACK}:{self.cluster.nodes[node_id].client_port}/0"
-
-    def _alive(self) -> bool:
-        for process in self._processes:
-            assert process.poll() is None, f"{process.args!r} ended with exit code {process.returncode}"
-        return True
 
     @property
     def _output(self) -> Path:
