@@ -70,10 +70,10 @@ def test_the_code_of_a_library_is_charged_each_time_it_is_decoded(command):
     assert str(transaction(machine, [command] * 2200)).startswith("ERR")
 
 
-def test_deleted_rows_that_a_read_passes_over_end_the_turn():
-    keys = [b"%d" % number for number in range(20_000)]
-    machine = machine_at(3, [b"MSET", *[word for key in keys for word in (key, b"1")]])
-    machine.flush()
-    machine.apply(2, NOON, [[b"DEL", *keys[1:]]], [], [])
+def test_the_steps_of_reads_end_the_turn():
+    machine = machine_at(4, [b"XGROUP", b"CREATE", b"s", b"g", b"0", b"MKSTREAM"])
+    machine.apply(
+        2, NOON, [[b"XGROUP", b"CREATE", b"s", b"%d" % number, b"0"] for number in range(4000)], [], []
+    )
     machine.commit({})
-    assert machine.read([(0, [b"RANDOMKEY"]) for _ in range(3)], NOON, NOON) == [b"0"]
+    assert len(machine.read([(0, [b"XINFO", b"STREAM", b"s"]) for _ in range(30)], NOON, NOON)) < 20
