@@ -4,13 +4,15 @@
     manifest   a line for each file of a directory: file NAME seq NUMBER type b, i or h
 
 Redis 7 has a base file (b), and incremental files (i) in their order. History files (h) are obsolete.
+A name has the quotes and escapes of an inline command.
 """
 
-import shlex
+import os
 from collections.abc import Iterator
 from typing import BinaryIO, Final
 
 from respraft.rdb.primitives import VALUE_BYTES_MAX, BadFile, BadValue
+from respraft.resp.requests import split_inline
 
 LINE_BYTES_MAX: Final = 1024
 MANIFEST_BYTES_MAX: Final = 1 << 20
@@ -38,12 +40,12 @@ def read_commands(file: BinaryIO, size: int) -> Iterator[list[bytes]]:
 def files_of_manifest(text: bytes) -> list[str]:
     """Return the names of the files, in the order in which Redis loads them. Raises BadValue."""
     names: dict[str, list[str]] = {"b": [], "i": [], "h": []}
-    for number, line in enumerate(text.decode("utf-8", "surrogateescape").splitlines(), 1):
-        if not line.strip() or line.startswith("#"):
+    for number, line in enumerate(text.split(b"\n"), 1):
+        if not line.strip() or line.startswith(b"#"):
             continue
         try:
-            words = shlex.split(line)
-            fields = dict(zip(words[::2], words[1::2], strict=True))
+            words = [os.fsdecode(word) for word in split_inline(line.strip()) or ()]
+            fields = dict(zip(map(str.lower, words[::2]), words[1::2], strict=True))
             names[fields["type"]].append(fields["file"])
         except (ValueError, KeyError):
             raise BadValue(f"line {number} of the manifest is damaged") from None

@@ -1,6 +1,7 @@
 """Append-only files and their manifests."""
 
 import io
+import os
 from typing import Final
 
 import pytest
@@ -49,6 +50,25 @@ def test_damage_is_refused_with_its_offset(rest: bytes, reason: str) -> None:
 def test_a_manifest_gives_the_base_and_then_the_incremental_files() -> None:
     lines = b'file old seq 1 type h\nfile "a b" seq 2 type i startoffset 0\n# x\nfile base seq 2 type b\n'
     assert files_of_manifest(lines + b"file c seq 3 type i\n") == ["base", "a b", "c"]
+
+
+@pytest.mark.parametrize(
+    ("written", "name"),
+    [
+        (rb'"donn\xc3\xa9es"', "données".encode()),
+        (rb'"\xff\x85"', b"\xff\x85"),
+        (rb'"a\t\n\r\a\b\"\\"', b'a\t\n\r\a\b"\\'),
+        (b"a#b", b"a#b"),
+    ],
+)
+def test_a_name_in_a_manifest_has_the_escapes_of_redis(written: bytes, name: bytes) -> None:
+    assert files_of_manifest(b"file %b seq 1 type i\r\n" % written) == [os.fsdecode(name)]
+
+
+@pytest.mark.parametrize("name", [rb'"..\x2fa"', rb'"a\x00"'])
+def test_an_escape_does_not_lead_out_of_the_directory(name: bytes) -> None:
+    with pytest.raises(BadValue, match="no file of its directory"):
+        files_of_manifest(b"file %b seq 1 type i" % name)
 
 
 @pytest.mark.parametrize(
