@@ -46,6 +46,11 @@ def add_json(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--json", action="store_true", help="print one JSON document, also after a failure")
 
 
+def plural(count: int, noun: str) -> str:
+    """Return "1 key" or "2 keys"."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
 def say(line: str) -> None:
     """Print a line of the result."""
     print(printable(line), flush=True)
