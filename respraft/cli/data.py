@@ -125,8 +125,9 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     load.add_argument(
         "source",
         metavar="SOURCE",
-        help="a file, an AOF directory, or the address of a running server, in the forms of ADDRESS; - is "
-        "standard input. The connection options are only for the cluster",
+        help="a file, an AOF directory, or the address of a running server, a Sentinel or a node of a "
+        "Redis Cluster, in the forms of ADDRESS; - is standard input. The connection options are only for "
+        "the cluster",
     )
     add_address(load, only_one=True)
     load.add_argument(
@@ -142,7 +143,14 @@ def _add_import(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
     load.add_argument(
         "--allow-incomplete", action="store_true", help="exit with code 0 even if something is left out"
     )
+    load.add_argument(
+        "--copy-settings",
+        action="store_true",
+        help="also copy the ACL users and notify-keyspace-events of a running server",
+    )
+    load.add_argument("--master-name", metavar="NAME", help="the master, if the Sentinel monitors several")
     for option, text in (
+        ("--sentinel-password-file", "file with the password of the Sentinel, if the master has another"),
         ("--source-password-file", "file that contains only the password of the source"),
         ("--source-ca", "certificate authorities to trust for the source (default: those of the system)"),
         ("--source-cert", "client certificate for the source"),

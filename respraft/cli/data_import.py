@@ -13,15 +13,18 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from msgspec import structs
+
 from respraft.cli.connect import reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
-from respraft.cli.data_verify import Export, verify
-from respraft.cli.output import warn
+from respraft.cli.data_verify import Export, Snapshots, verify
+from respraft.cli.output import plural, say, warn
 from respraft.cli.progress import shown, status
+from respraft.config.secrets import read_password
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
 from respraft.migration.export import Exported
-from respraft.migration.follow import Follower
+from respraft.migration.follow import Feed, Follower
 from respraft.migration.hold import Hold, NoHold
 from respraft.migration.import_files import (
     Checked,
@@ -35,8 +38,11 @@ from respraft.migration.import_files import (
 from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
+from respraft.migration.settings import Settings
+from respraft.migration.shards import ShardImporter
+from respraft.migration.source import ALL_SLOTS, Shard, Source, identity_of, open_source
 from respraft.migration.target import SILENCE_S, Target
-from respraft.net.client import Connection, Server, ServerFailed
+from respraft.net.client import Connection, Server, ServerFailed, ServerRefused
 from respraft.rdb.file_reader import READ_BYTES, RdbReader
 from respraft.rdb.primitives import BadValue
 from respraft.storage.interface import StorageFailed
@@ -49,20 +55,22 @@ _FLUSH_FIRST: Final = "only FLUSHALL on the cluster before an import gives an ex
 
 def run_import(arguments: argparse.Namespace, export_of: Callable[[Server, BinaryIO], Exported]) -> int:
     """Import, verify or do both. Return the exit code. An exception means that nothing was changed."""
-    source, server = _both_ends(arguments)
+    seeds, server = _both_ends(arguments)
     export = partial(export_of, server)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell ignores it for background jobs.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with contextlib.ExitStack() as stack:
+        source = stack.enter_context(contextlib.closing(_source_at(seeds, arguments))) if seeds else None
         scratch = tempfile.TemporaryDirectory(prefix="respraft-import-", dir=arguments.scratch)
         run = _Import(arguments, server, Path(stack.enter_context(scratch)), stack)
         try:
-            if not arguments.verify or arguments.until_equal or arguments.verify_after:
+            run.check_permissions()
+            if _imports(arguments):
                 return run.import_and_verify(source, export)
             if source is None:
                 return run.verify(run.checked_files(), export)
-            with _naming(source.address):
-                return run.verify(run.snapshot_of(source), export, (source, server))
+            with _naming(source.name):
+                return run.verify(run.snapshots_of(source), export, server)
         except (KeyboardInterrupt, ServerFailed, StorageFailed, BadValue, ConfigError, OSError) as error:
             if run.target.is_touched:
                 run.show_failure(error)
@@ -73,8 +81,12 @@ def run_import(arguments: argparse.Namespace, export_of: Callable[[Server, Binar
             return EXIT_WRONG
 
 
-def _both_ends(arguments: argparse.Namespace) -> tuple[Server | None, Server]:
-    """Return the server to follow, or None for files, and the node that gets the data."""
+def _imports(arguments: argparse.Namespace) -> bool:
+    return bool(not arguments.verify or arguments.until_equal or arguments.verify_after)
+
+
+def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], Server]:
+    """Return the addresses of the source, none for files, and the node that gets the data."""
     servers = servers_of(arguments, has_files=True)
     text: str = arguments.source
     if text == "-" and sys.stdin is None:
@@ -82,13 +94,44 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[Server | None, Server]:
     may_be_address = ("@" in text and ":" in text) or re.fullmatch(r"[^/]+:\d+", text)
     is_server = "://" in text or (may_be_address and not Path(text).exists()) or Path(text).is_socket()
     sources = sources_of(arguments) if is_server else []
+    if arguments.copy_settings and not (sources and _imports(arguments)):
+        raise ConfigError("--copy-settings needs the import of a running server. Leave it out")
+    if not sources and (arguments.master_name is not None or arguments.sentinel_password_file):
+        raise ConfigError(
+            "--master-name and --sentinel-password-file need a Sentinel's address as the source"
+        )
     if {each.address for each in sources} & {each.address for each in servers}:
         raise ConfigError("the source and the cluster have the same address. Name a node after the source")
     server = reach_for_all_databases(servers)
     if not names_server(arguments):  # Redis has the same default address, and its keys would be replaced.
         with Connection(server) as connection:
             connection.raft_status()
-    return reach_for_all_databases(sources) if sources else None, server
+    return sources, server
+
+
+def _source_at(seeds: list[Server], arguments: argparse.Namespace) -> Source:
+    """Return the source behind the first address that answers. A Sentinel may have a login of its own."""
+    login = seeds[0]
+    if arguments.sentinel_password_file is not None:
+        password, as_saved = read_password("--sentinel-password-file", arguments.sentinel_password_file)
+        seeds = [
+            structs.replace(each, user="", password=password, password_as_saved=as_saved) for each in seeds
+        ]
+    try:
+        seed = reach_for_all_databases(seeds)
+    except ServerRefused as error:
+        seed = _open_sentinel(seeds, error)
+    return open_source(seed, login, arguments.master_name)
+
+
+def _open_sentinel(seeds: list[Server], refusal: ServerRefused) -> Server:
+    """Return a Sentinel that needs no login, and so does not know the master's user. Or raise `refusal`."""
+    for seed in seeds:
+        without_login = structs.replace(seed, user="", password="", password_as_saved="")
+        with contextlib.suppress(ServerFailed):
+            if seed.user and identity_of(without_login)[0] == "sentinel":
+                return without_login
+    raise refusal
 
 
 class _Import:
@@ -110,7 +153,12 @@ class _Import:
         self._hold: Hold | None = None
         self._has_ended = False
 
-    def import_and_verify(self, source: Server | None, export: Export) -> int:
+    def check_permissions(self) -> None:
+        """Refuse a verification that would fail only after the source has made its snapshot."""
+        if self._verifies and str(reply := self.target.ask([b"RAFT.BACKUP", b"END"])).startswith("NOPERM"):
+            raise ServerRefused(f"{self._server.address}: {reply}. To verify, the user needs +raft.backup")
+
+    def import_and_verify(self, source: Source | None, export: Export) -> int:
         """Import a running server, or else the files. Verify if the arguments say so."""
         imported = self._import_files() if source is None else self._follow(source)
         if self._hold is not None:
@@ -119,11 +167,9 @@ class _Import:
         code = self._show_result(follows=source is not None)
         return max(code, self.verify(imported, export)) if self._verifies else code
 
-    def verify(
-        self, source: list[Checked] | Replica, export: Export, running: tuple[Server, Server] | None = None
-    ) -> int:
+    def verify(self, source: list[Checked] | Snapshots, export: Export, node: Server | None = None) -> int:
         allows = self._arguments.allow_incomplete
-        return verify(source, export, self._scratch, allows_incomplete=allows, running=running)
+        return verify(source, export, self._scratch, allows_incomplete=allows, node=node)
 
     def checked_files(self) -> list[Checked]:
         """Return the files of the source, after reading them once."""
@@ -144,9 +190,16 @@ class _Import:
                     files.append(check(path, advance))
         return files
 
-    def snapshot_of(self, source: Server) -> Replica:
-        """Begin to receive the data of a server, without the commands that follow it."""
-        replica = Replica(source, Path(tempfile.mkdtemp(dir=self._scratch)), follows=False)
+    def snapshots_of(self, source: Source, *, follows: bool = False) -> Snapshots:
+        """Begin to receive the data of all masters; with `follows` also the commands after it."""
+        replicas = [self._replica_of(shard, follows=follows) for shard in source.shards]
+        for replica in replicas:
+            replica.wait()
+        source.refresh()
+        return Snapshots(source, replicas)
+
+    def _replica_of(self, shard: Shard, *, follows: bool = False) -> Replica:
+        replica = Replica(shard, Path(tempfile.mkdtemp(dir=self._scratch)), follows=follows)
         return self._stack.enter_context(contextlib.closing(replica))
 
     def show_failure(self, error: BaseException) -> None:
@@ -158,9 +211,9 @@ class _Import:
         for line in self.target.omissions.lines():
             print(line)
         warn(
-            f"{reason}. The copy is incomplete: at least {done[KEYS]} keys and {done[COMMANDS]} "
-            "commands were copied, and stay in the cluster. Run the import again. If the source "
-            f"deletes keys meanwhile, {_FLUSH_FIRST}"
+            f"{reason}. The copy is incomplete: at least {plural(done[KEYS], 'key')} and "
+            f"{plural(done[COMMANDS], 'command')} were copied, and stay in the cluster. "
+            f"Run the import again. If the source deletes keys meanwhile, {_FLUSH_FIRST}"
         )
 
     def _begin(self, *, with_commands: bool) -> None:
@@ -187,38 +240,71 @@ class _Import:
                 import_files(files, self._importer, advance)
         return files
 
-    def _follow(self, source: Server) -> list[Checked] | Replica:
-        """Follow a running server. If the copy is to be verified, return a snapshot that it must equal."""
+    def _follow(self, source: Source) -> list[Checked] | Snapshots:
+        """Follow a running source. If the copy is to be verified, return snapshots that it must equal."""
+        for shard in source.shards:  # Following needs this permission.
+            source.replication(shard.server)
+        settings = Settings(source, must_read=self._arguments.copy_settings)
         self._begin(with_commands=True)
-        with contextlib.closing(Replica(source, self._scratch)) as replica, _naming(source.address):
+        with _naming(source.name):
+            replicas = self.snapshots_of(source, follows=True).replicas
+            self._take_over(settings)
             self._warn_of_present_keys()
-            with shown(f"Importing {source.address}", None) as advance:
-                self._importer.load(RdbReader(replica.file), advance)
-            with contextlib.closing(Follower(source, replica, self._importer)) as follower:
-                if behind := self._follow_to_the_end(source, follower):
-                    raise ServerFailed(f"the copy is {behind} bytes of commands behind {source.address}")
-                if follower.is_cut_off:
+            feeds = [self._load(replica) for replica in replicas]
+            follower = Follower(source, feeds)
+            if behind := self._follow_to_the_end(source, follower):
+                lag = f"the copy is {plural(behind, 'byte')} of commands behind {source.name}"
+                raise follower.absence or ServerFailed(lag)
+            for feed in feeds:
+                if feed.is_cut_off:
                     warn(
-                        f"{source.address} is a replica that has no link to its master. The copy "
-                        "lacks what the master has written since the link broke"
+                        f"{feed.replica.shard.server.address} is a replica that has no link to its master. "
+                        "The copy lacks what the master has written since the link broke"
                     )
-                if not self._verifies:
-                    return []
-                # The source may share an older snapshot that it is making for another replica.
-                while (snapshot := self.snapshot_of(source)).offset < follower.offset:
-                    while snapshot.file.read(READ_BYTES):
-                        pass
-                follower.follow_to(snapshot.offset)
-                return snapshot
+            snapshots = self._follow_to_snapshots(source, feeds) if self._verifies else None
+            for replica in replicas:
+                replica.close()
+            return snapshots or []
+
+    def _take_over(self, settings: Settings) -> None:
+        """Copy the settings if the arguments say so, and name those that the cluster lacks."""
+        copies: bool = self._arguments.copy_settings
+        for copied in settings.copy(self.target, self._server.user) if copies else ():
+            say(f"Copied {copied}.")
+        for warning in settings.left(self.target, has_copied=copies):
+            warn(warning)
+
+    def _load(self, replica: Replica) -> Feed:
+        """Import the snapshot of one master."""
+        shard, importer = replica.shard, self._importer
+        if shard.slots != ALL_SLOTS:
+            importer = ShardImporter(shard, self.target, self._scratch)
+            importer.compat = self._importer.compat
+        with shown(f"Importing {shard.server.address}", None) as advance:
+            importer.load(RdbReader(replica.file), advance)
+        return Feed(replica, importer)
+
+    def _follow_to_snapshots(self, source: Source, feeds: list[Feed]) -> Snapshots:
+        replicas = self.snapshots_of(source).replicas
+        for at, feed in enumerate(feeds):
+            while (offset := replicas[at].offset + feed.replica.surplus) < feed.offset:
+                # The source has shared an older snapshot that it is making for another replica.
+                while replicas[at].file.read(READ_BYTES):
+                    pass
+                replicas[at] = self._replica_of(feed.replica.shard)
+                replicas[at].wait()
+            feed.follow_to(offset)
+        source.refresh()
+        return Snapshots(source, replicas)
 
     def _warn_of_present_keys(self) -> None:
         if count := self.target.count_keys():
             warn(
-                f"the cluster already has {count} keys. Those that the source lacks will stay, and "
-                f"its commands may add to them. If they are of an earlier import, {_FLUSH_FIRST}"
+                f"the cluster already has {plural(count, 'key')}. Keys that the source lacks will stay, "
+                f"and its commands may add to them. If they are of an earlier import, {_FLUSH_FIRST}"
             )
 
-    def _follow_to_the_end(self, source: Server, follower: Follower) -> int:
+    def _follow_to_the_end(self, source: Source, follower: Follower) -> int:
         """Follow until Ctrl-C, or until the copy is equal. Return how many bytes it is behind."""
         stopped_s: float | None = None
         told = was_stopped = False
@@ -234,16 +320,17 @@ class _Import:
             if hold is not None:
                 hold.check()
             omitted = target.omissions.counts.total() + len(self._in_doubt())
-            if not behind_s and not told:
+            if not behind_s and follower.absence is None and not told:
                 told = True
                 if hold is not None:
                     hold.confirm()
                 for line in target.omissions.lines():
                     print(line)
                 state = "Incomplete, but caught up" if omitted else "Up to date"
-                print(f"{state} with {source.address}, and following it. Ctrl-C ends this.", flush=True)
-            lag = f"{behind_s:.1f} s and {behind} bytes behind" + (f"; {omitted} LEFT OUT" if omitted else "")
-            show(f"{target.done[COMMANDS]} commands copied; {lag}")
+                print(f"{state} with {source.name}, and following it. Ctrl-C ends this.", flush=True)
+            lag = f"{behind_s:.1f} s and {plural(behind, 'byte')} behind"
+            left_out = f"; {omitted} LEFT OUT" if omitted else ""
+            show(f"{plural(target.done[COMMANDS], 'command')} copied; {follower.absence or lag}{left_out}")
             # Only a lag that was measured after Ctrl-C covers the last writes.
             is_last, was_stopped = was_stopped, stopped_s is not None
             if not behind:
@@ -263,11 +350,11 @@ class _Import:
         done, omissions = self.target.done, self.target.omissions
         for database, key in self._in_doubt():
             omissions.add("key that has expired in the cluster before the source's last write", database, key)
-        print(f"Imported {done[KEYS]} keys.")
-        if self._importer.expired:
-            print(f"Skipped {self._importer.expired} keys that have expired.")
+        print(f"Imported {plural(done[KEYS], 'key')}.")
+        if expired := self._importer.expired:
+            print(f"Skipped {plural(expired, 'key')} that {'has' if expired == 1 else 'have'} expired.")
         if follows or done[COMMANDS]:
-            print(f"Copied {done[COMMANDS]} commands after that.")
+            print(f"Copied {plural(done[COMMANDS], 'command')} after that.")
         if not omissions.counts:
             if follows:
                 print("The copy is up to date.", flush=True)

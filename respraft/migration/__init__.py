@@ -8,6 +8,9 @@ importer.py      imports RDB entries, and the commands of an AOF or a replicatio
 import_files.py  checks and imports an RDB file, an AOF, or a directory of them
 hold.py          lets only the source expire the imported keys
 late_writes.py   finds the keys that may be lost where that is not possible
+source.py        finds the masters of a running source, also behind a Sentinel or in a Redis Cluster
+shards.py        imports one shard of a Redis Cluster among the others
+settings.py      copies or names the ACL users and settings of the source
 psync.py         receives the replication stream of a running Redis server
 spool.py         buffers that stream on disk
 follow.py        follows that stream, and measures the lag

@@ -57,6 +57,9 @@ _XADD_OPTIONS: Final = {
 }
 """Each with the number of its values."""
 
+_UNIT_MS: Final = {b"EXPIRE": 1000, b"SETEX": 1000, b"EX": 1000, b"PEXPIRE": 1, b"PSETEX": 1, b"PX": 1}
+_TIME_MS_MAX: Final = (1 << 63) - 1
+
 _NO_ID: Final = bytes(16)
 
 _two_longs: Final = struct.Struct(">QQ")
@@ -112,6 +115,25 @@ def divided(args: list[bytes]) -> Iterator[Command]:
         yield from _in_parts(args, start, step)
     else:
         yield [*args]
+
+
+def with_expire_time(args: list[bytes], executed_ms: int) -> list[bytes]:
+    """Return a command of Redis before 7 with an expire time for its TTL, which began at a Unix time."""
+    name, words = args[0].upper(), [arg[:10].upper() for arg in args[3:]]
+
+    def end(ttl: bytes, unit: bytes) -> bytes:
+        return b"%d" % min(executed_ms + (as_integer(ttl) or 0) * _UNIT_MS[unit], _TIME_MS_MAX)
+
+    if name in (b"EXPIRE", b"PEXPIRE") and len(args) == 3:
+        return [b"PEXPIREAT", args[1], end(args[2], name)]
+    if name in (b"SETEX", b"PSETEX") and len(args) == 4:
+        return [b"SET", args[1], args[3], b"PXAT", end(args[2], name)]
+    if name == b"RESTORE" and len(args) > 3 and args[2] != b"0" and b"ABSTTL" not in words[1:]:
+        return [*args[:2], end(args[2], b"PX"), *args[3:], b"ABSTTL"]
+    for at, word in enumerate(words[:-1] if name == b"SET" else (), 3):
+        if word in (b"EX", b"PX"):
+            return [*args[:at], b"PXAT", end(args[at + 1], word), *args[at + 2 :]]
+    return args
 
 
 def without_active_times(command: Command) -> Command:

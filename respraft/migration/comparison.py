@@ -7,7 +7,7 @@ reads the keys that differ again, from both.
 
 import sqlite3
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -18,9 +18,10 @@ from msgspec import msgpack
 from respraft.keyspace.record import DATABASES
 from respraft.migration.importer import NO_DATABASE, restored
 from respraft.migration.omissions import Omissions
+from respraft.migration.source import Shard
 from respraft.migration.summaries import HASH, STRING, Summary, digest, summary_of
 from respraft.net.client import Connection, ServerError, packed
-from respraft.rdb.file_reader import Entry, Library, RdbReader, Unknown
+from respraft.rdb.file_reader import Entry, Item, Library, Unknown
 from respraft.rdb.primitives import BadValue
 
 CACHE_KIB: Final = 32 << 10
@@ -36,6 +37,9 @@ PAUSES_S: Final = (0.0, 0.5, 0.5, 1.0, 1.0, 2.0)
 """Before each round of `recheck`."""
 
 PAGE_KEYS: Final = 100
+
+RELATIVE_TTL_SLACK_MS: Final = 1000
+"""By how much expire times may differ if the source replicates relative TTLs."""
 
 _LIBRARIES: Final = -1
 """Takes the place of a database for function libraries."""
@@ -57,15 +61,17 @@ class _Difference(NamedTuple):
 class Comparison:
     """All methods raise OSError if the scratch directory is full."""
 
-    def __init__(self, scratch: Path, now_ms: int) -> None:
+    def __init__(self, scratch: Path, now_ms: int, *, has_relative_ttls: bool = False) -> None:
         """Compare what has not expired at a Unix time. `scratch` is a directory for the table."""
         self.omissions = Omissions()
         """What the source has, and no import can copy."""
         self.keys = 0
         """Of the source."""
         self._now_ms = now_ms
+        self._has_relative_ttls = has_relative_ttls
         with _on_disk():
             self._table = sqlite3.connect(scratch / "summaries")
+            self._table.create_function("is_same", 2, self._is_same)
             directory = str(scratch).replace("'", "''")
             self._table.executescript(
                 f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA cache_size = -{CACHE_KIB};"
@@ -77,12 +83,12 @@ class Comparison:
         self._table.execute("PRAGMA temp_store_directory = ''")  # It holds for the whole process.
         self._table.close()
 
-    def add(self, file: RdbReader, advance: Callable[[int], object], *, is_source: bool) -> None:
-        """Read one side. `advance` gets the number of bytes since its last call. Raises BadValue."""
+    def add(self, items: Iterable[Item], *, is_source: bool) -> None:
+        """Read one side, or one shard of it. Raises BadValue."""
         values = "?, ?, ?, NULL" if is_source else "?, ?, NULL, ?"
         with _on_disk():
             self._table.executemany(
-                f"INSERT INTO summaries VALUES ({values})", self._rows(file, advance, is_source=is_source)
+                f"INSERT INTO summaries VALUES ({values})", self._rows(items, is_source=is_source)
             )
 
     def compare(self) -> int:
@@ -91,11 +97,13 @@ class Comparison:
             self._table.execute(
                 "CREATE TABLE differences AS "
                 "SELECT db, name, max(source) AS a, max(copy) AS b, 0 AS changing "
-                "FROM summaries GROUP BY db, name HAVING a IS NOT b"
+                "FROM summaries GROUP BY db, name HAVING a IS NOT b AND NOT is_same(a, b)"
             )
         return self._count()
 
-    def recheck(self, source: Connection, copy: Connection, advance: Callable[[int], object]) -> None:
+    def recheck(
+        self, sources: Sequence[tuple[Shard, Connection]], copy: Connection, advance: Callable[[int], object]
+    ) -> None:
         """Drop the differences that two running servers no longer have. Raises ServerFailed."""
         for number, pause_s in enumerate(PAUSES_S):
             if not 0 < self._count() <= RECHECKED_MAX:
@@ -103,7 +111,9 @@ class Comparison:
             time.sleep(pause_s)
             has_moved = False
             for page in self._pages():
-                has_moved |= self._read_again([each for each in page if _can_recheck(each)], source, copy)
+                for shard, source in sources:
+                    own = [each for each in page if _can_recheck(each) and shard.has(each.key)]
+                    has_moved |= self._read_again(own, source, copy)
                 advance(len(page))
             if number and not has_moved:
                 return
@@ -117,10 +127,15 @@ class Comparison:
                 found.add(kind, None if each.database == _LIBRARIES else each.database, each.key, reason)
         return found
 
-    def _rows(
-        self, file: RdbReader, advance: Callable[[int], object], *, is_source: bool
-    ) -> Iterator[tuple[int, bytes, bytes]]:
-        for item in file.items(advance):
+    def _is_same(self, first: bytes | None, second: bytes | None) -> bool:
+        if first is None or second is None or not self._has_relative_ttls:
+            return first == second
+        one, other = _decode(first), _decode(second)
+        is_near = abs(one.expire_at - other.expire_at) <= RELATIVE_TTL_SLACK_MS
+        return is_near and one._replace(expire_at=other.expire_at) == other
+
+    def _rows(self, items: Iterable[Item], *, is_source: bool) -> Iterator[tuple[int, bytes, bytes]]:
+        for item in items:
             match item:
                 case Entry() if (summary := summary_of(item, self._now_ms)) is not None:
                     if item.metadata is not None:
@@ -150,18 +165,19 @@ class Comparison:
     def _read_again(self, page: list[_Difference], source: Connection, copy: Connection) -> bool:
         """Update some differences. Tell whether either side has changed."""
         now_ms, has_moved = time.time_ns() // 1_000_000, False
-        sides = _read(source, page, now_ms), _read(copy, page, now_ms)
+        sides = _read(source, page, now_ms, by_ttl=self._has_relative_ttls), _read(copy, page, now_ms)
         for each in page:
             if all(each.number in side for side in sides):
                 first, second = [side[each.number] for side in sides]
-                has_moved |= (first, second) != (each.source, each.copy)
+                is_changing = not self._is_same(first, each.source)
+                has_moved |= is_changing or second != each.copy
                 with _on_disk():
-                    if first == second:
+                    if self._is_same(first, second):
                         self._table.execute("DELETE FROM differences WHERE rowid = ?", (each.number,))
                     else:
                         self._table.execute(
                             "UPDATE differences SET a = ?, b = ?, changing = ? WHERE rowid = ?",
-                            (first, second, first != each.source, each.number),
+                            (first, second, is_changing, each.number),
                         )
         return has_moved
 
@@ -171,18 +187,26 @@ def _can_recheck(difference: _Difference) -> bool:
     return difference.database != _LIBRARIES and max(lengths) <= RECHECKED_LENGTH_MAX
 
 
-def _read(server: Connection, page: list[_Difference], now_ms: int) -> dict[int, bytes | None]:
-    """Return the present summaries, by the number of the difference. It lacks those that were refused."""
+def _read(
+    server: Connection, page: list[_Difference], now_ms: int, *, by_ttl: bool = False
+) -> dict[int, bytes | None]:
+    """Return the present summaries, by the number of the difference. It lacks those that were refused.
+
+    `by_ttl` is for Redis before 7, which has no PEXPIRETIME.
+    """
+    expiry = b"PTTL" if by_ttl else b"PEXPIRETIME"
     server.send(
         packed(command)
         for each in page
-        for command in ((b"SELECT", each.database), (b"DUMP", each.key), (b"PEXPIRETIME", each.key))
+        for command in ((b"SELECT", each.database), (b"DUMP", each.key), (expiry, each.key))
     )
     found: dict[int, bytes | None] = {}
     for each in page:
         _, payload, expire_at = replies = [server.reply() for _ in range(3)]
         if any(isinstance(reply, ServerError) for reply in replies):
             continue
+        if by_ttl and expire_at >= 0:
+            expire_at += time.time_ns() // 1_000_000
         try:
             entry = payload and restored(each.database, each.key, max(0, expire_at), payload)
             summary = entry and summary_of(entry, now_ms)

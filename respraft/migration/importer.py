@@ -18,6 +18,7 @@ from respraft.rdb.file_format import Code
 from respraft.rdb.file_reader import (
     Entry,
     FileReader,
+    Item,
     Library,
     RdbReader,
     Script,
@@ -33,7 +34,7 @@ KEYS: Final = "keys"
 COMMANDS: Final = "commands"
 """What `Target.done` counts."""
 
-_NO_DATA: Final = frozenset({b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH", b"SPUBLISH"})
+NO_DATA: Final = frozenset({b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH", b"SPUBLISH"})
 """Nobody reads the copy between the commands of a transaction. And one refused command would refuse the
 others, too."""
 
@@ -95,7 +96,7 @@ class Importer:
         """
         target = self.target
         now_ms = 0 if self.keeps_expired else time.time_ns() // 1_000_000
-        for item in file.items(advance):
+        for item in self._wanted(file.items(advance)):
             match item:
                 case Entry() if 0 < item.expire_at <= now_ms:
                     self.expired += 1
@@ -113,7 +114,7 @@ class Importer:
     def execute(self, args: list[bytes]) -> None:
         """Send a command that the source has executed."""
         name = args[0].upper()
-        if name in _NO_DATA:
+        if name in NO_DATA:
             return
         if name == b"SELECT":
             self.database = selected(args)
@@ -127,6 +128,9 @@ class Importer:
         else:
             database = self.database if self.database < DATABASES else 0
             self._send(database, divided(args), COMMANDS, ordered=True, held=name not in _WITHOUT_KEYS)
+
+    def _wanted(self, items: Iterable[Item]) -> Iterable[Item]:
+        return items
 
     def _create(self, entry: Entry, counts_as: str) -> None:
         omissions, value = self.target.omissions, entry.value

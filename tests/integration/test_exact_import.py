@@ -12,10 +12,11 @@ from typing import Any, Final
 import pytest
 import redis
 
-from respraft.migration.follow import Follower
+from respraft.migration.follow import Feed, Follower
 from respraft.migration.hold import Hold
 from respraft.migration.importer import Importer
 from respraft.migration.psync import Replica
+from respraft.migration.source import Source
 from respraft.migration.target import Target
 from respraft.net.client import Connection, ServerFailed, packed, parse_server
 from tests.compat.moving.move import move
@@ -229,7 +230,8 @@ def test_a_source_that_has_lost_its_history_is_not_caught_up_with(
     """The second server is the first one after a crash, before the replica's thread has noticed that."""
     with contextlib.ExitStack() as stack:
         before = stack.enter_context(redis_server(tmp_path, *AT_ONCE))
-        replica = Replica(parse_server(url(before)), tmp_path)
+        replica = Replica(Source(parse_server(url(before))).shards[0], tmp_path)
+        replica.wait()
         stack.callback(list, iter(lambda: replica.stream.read(1000), b""))  # Its end closes its file.
         stack.callback(replica.close)
         importer = Importer(Target(stack.enter_context(Connection(parse_server(place)))))
@@ -238,11 +240,16 @@ def test_a_source_that_has_lost_its_history_is_not_caught_up_with(
             before.save()
             before.set("lost", "x" * 1000)
         after = stack.enter_context(redis_server(tmp_path if has_snapshot else tmp_path / "empty"))
-        follower = Follower(parse_server(url(after)), replica, importer)
-        stack.callback(follower.close)
-        follower.follow_to(before.info()["master_repl_offset"])
-        with pytest.raises(ServerFailed, match="no longer has the data that was copied"):
-            follower.follow(lambda _behind, _behind_s: True)
+        feed = Feed(replica, importer)
+        feed.follow_to(before.info()["master_repl_offset"])
+        replica.close()
+        source = stack.enter_context(contextlib.closing(replica.shard.source))
+        replica.shard.server = parse_server(url(after))
+        if has_snapshot:
+            assert Follower(source, [feed]).follow(lambda _behind, _behind_s: True) > 0
+        else:
+            with pytest.raises(ServerFailed, match="no longer has the data that was copied"):
+                Follower(source, [feed]).follow(lambda _behind, _behind_s: True)
 
 
 def test_an_import_that_is_terminated_cleans_up_and_the_next_one_warns_of_its_keys(
@@ -255,10 +262,10 @@ def test_an_import_that_is_terminated_cleans_up_and_the_next_one_warns_of_its_ke
             assert "already has" not in "".join(takewhile(lambda line: "Up to" not in line, process.stdout))
             process.terminate()
             text = process.stdout.read()
-        assert process.returncode == 1 and "at least 1 keys" in text and "FLUSHALL" in text
+        assert process.returncode == 1 and "at least 1 key and" in text and "FLUSHALL" in text
         assert not list(tmp_path.glob("respraft-import-*"))
         source.delete("deleted")
-        assert "already has 1 keys" in respraft("import", "--until-equal", url(source), place).stderr
+        assert "already has 1 key." in respraft("import", "--until-equal", url(source), place).stderr
 
 
 def test_the_import_says_that_its_source_is_a_replica_without_a_master(place: str, tmp_path: Path) -> None:
@@ -378,7 +385,7 @@ def test_passwords_stay_where_they_belong(place: str, shared_cluster: Cluster, t
         assert "cmdstat_auth" not in source.info("commandstats")
         words += ["--source-password-file", tmp_path / "password"]
         assert respraft(*words, REDISCLI_AUTH="of-the-cluster").returncode == 1
-        assert "Imported 1 keys" in done(*words, *certificate, REDISCLI_AUTH="of-the-cluster")
+        assert "Imported 1 key." in done(*words, *certificate, REDISCLI_AUTH="of-the-cluster")
 
 
 def test_ctrl_c_says_what_was_copied(place: str, shared_cluster: Cluster, tmp_path: Path) -> None:

@@ -164,7 +164,7 @@ class Writer(threading.Thread):
 def test_a_running_redis_is_followed_until_the_switch(shared_cluster: Cluster, tmp_path: Path) -> None:
     with shared_cluster.client(1) as client:
         client.flushall()
-    with redis_server(tmp_path / "source") as source:
+    with redis_server(tmp_path / "source", "--repl-diskless-sync-delay", "0") as source:
         source.hset("large hash", mapping={str(number): number for number in range(3000)})
         writer = Writer(source)
         writer.start()
@@ -193,7 +193,7 @@ def test_an_import_from_a_running_redis_ends_by_itself_if_asked(
     with redis_server(tmp_path, "--repl-diskless-sync", "no") as source:
         source.set("one", 1)
         url = f"redis://127.0.0.1:{port_of(source)}"
-        assert "Imported 1 keys" in done("import", "--until-equal", url, address(shared_cluster, 1))
+        assert "Imported 1 key." in done("import", "--until-equal", url, address(shared_cluster, 1))
         source.config_set("requirepass", "secret")
         assert "needs a password" in refused("import", url, address(shared_cluster, 1))
         assert "refuses the password" in refused(

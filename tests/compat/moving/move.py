@@ -93,7 +93,7 @@ def move(
     """
     result, place = Result(), address(cluster, 1)
     with (
-        redis_server(directory / "source", program=program) as client,
+        redis_server(directory / "source", "--repl-diskless-sync-delay", "0", program=program) as client,
         _connected(port_of(client)) as source,
         _connected(cluster.nodes[2].client_port) as copy,
     ):

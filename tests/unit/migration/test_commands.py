@@ -2,7 +2,14 @@
 
 import pytest
 
-from respraft.migration.commands import TEXT_BYTES_MAX, Command, commands_of, divided, without_active_times
+from respraft.migration.commands import (
+    TEXT_BYTES_MAX,
+    Command,
+    commands_of,
+    divided,
+    with_expire_time,
+    without_active_times,
+)
 from respraft.rdb.dump import seal
 from respraft.rdb.file_reader import PART_ELEMENTS, Entry, StreamParts
 from respraft.rdb.streams import GroupValue, StreamNode, StreamValue, encode_stream
@@ -89,3 +96,23 @@ def test_a_stream_of_redis_7_2_goes_into_a_cluster_below_level_3() -> None:
 def test_an_xadd_that_was_a_duplicate_in_the_source_adds_nothing(option):
     """A copy that lags has forgotten the idempotent id. Its own new id would be above the next ones."""
     assert list(divided((b"XADD stream %b * field value" % option).split())) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("expire k 2", "PEXPIREAT k 9000"),
+        ("PEXPIRE k 2", "PEXPIREAT k 7002"),
+        ("SETEX k 2 v", "SET k v PXAT 9000"),
+        ("PSETEX k 2 v", "SET k v PXAT 7002"),
+        ("SET k EX nx ex 2", "SET k EX nx PXAT 9000"),
+        ("SET k v PX 2 XX", "SET k v PXAT 7002 XX"),
+        ("RESTORE k 2 absttl REPLACE", "RESTORE k 7002 absttl REPLACE ABSTTL"),
+        ("RESTORE k 2 payload absttl", None),
+        ("RESTORE k 0 payload", None),
+        ("SET k PX KEEPTTL", None),
+        ("RPUSH k v EX 2", None),
+    ],
+)
+def test_a_relative_ttl_begins_when_the_source_has_set_it(line: str, expected: str | None) -> None:
+    assert with_expire_time(line.encode().split(), 7000) == (expected or line).encode().split()

@@ -29,10 +29,10 @@ def rdb_of(lines: str) -> RdbReader:
     return RdbReader(file)
 
 
-def kinds(directory: Path, source: str, copy: str) -> list[str]:
-    with closing(Comparison(directory, NOON_MS + 100)) as comparison:
-        comparison.add(rdb_of(source), lambda _size: None, is_source=True)
-        comparison.add(rdb_of(copy), lambda _size: None, is_source=False)
+def kinds(directory: Path, source: str, copy: str, *, relative: bool = False) -> list[str]:
+    with closing(Comparison(directory, NOON_MS + 100, has_relative_ttls=relative)) as comparison:
+        comparison.add(rdb_of(source).items(), is_source=True)
+        comparison.add(rdb_of(copy).items(), is_source=False)
         comparison.compare()
         return sorted(comparison.differences().counts.elements())
 
@@ -81,3 +81,11 @@ def test_a_change_is_a_difference(tmp_path: Path, both: str, change: str, expect
 )
 def test_encodings_and_what_has_expired_are_no_difference(tmp_path: Path, source: str, copy: str) -> None:
     assert kinds(tmp_path, source, copy) == []
+
+
+@pytest.mark.parametrize(
+    ("copy", "expected"),
+    [("SET k v PX 5900", []), ("SET k v PX 6100", ["key with another TTL"]), ("SET k w PX 5001", [_VALUE])],
+)
+def test_relative_ttls_may_differ_by_a_second(tmp_path: Path, copy: str, expected: list[str]) -> None:
+    assert kinds(tmp_path, "SET k v PX 5000", copy, relative=True) == expected
