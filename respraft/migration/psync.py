@@ -42,6 +42,8 @@ TAIL_BYTES: Final = 64 << 10
 """How much of the stream's end a failover may lose, if that has changed no data."""
 
 _LINE_BYTES_MAX: Final = 1000
+_VALKEY_VERSION: Final = "9.1.0"
+"""Valkey chooses the RDB version of a diskless sync by it. An older one cannot hold the TTLs of fields."""
 _EOF: Final = "$EOF:"
 _GETACK: Final = b"\r\nGETACK\r\n"
 """A value may contain this, too. A surplus ACK does no harm."""
@@ -107,6 +109,7 @@ class Replica:
         reply = self._connection.ask(["REPLCONF", "capa", "eof", "capa", "psync2"])
         if isinstance(reply, ServerError):
             raise refusal(self._server, ["REPLCONF"], reply)
+        self._connection.ask(["REPLCONF", "version", _VALKEY_VERSION])  # Redis refuses this.
         if not self._follows:  # The server then buffers no commands. One before Redis 6.2 refuses this.
             self._connection.ask(["REPLCONF", "rdb-only", 1])
         self._connection.send_command("PSYNC", replication_id, offset)

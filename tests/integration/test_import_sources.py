@@ -108,8 +108,10 @@ def test_all_masters_of_a_redis_cluster_are_followed_over_a_failover_and_verifie
         master.function_load(LIBRARY)
         master.function_delete("lib")
         master.function_load(LIBRARY)
-    ask(spare, "CLUSTER", "FAILOVER")
-    eventually(lambda: spare.info()["role"] == "master")
+    written = high.info()["master_repl_offset"]
+    eventually(lambda: spare.info()["master_repl_offset"] >= written)
+    ask(spare, "CLUSTER", "FAILOVER", "TAKEOVER")  # An election may time out on a busy host.
+    eventually(lambda: high.info()["role"] == "slave")
     spare.incr(f"{HIGH}count")
     assert switch(process).endswith("Compared 2 keys of the source: no difference.\n")
     assert (copy.dbsize(), copy.get(f"{HIGH}count"), copy.fcall("one", 0)) == (2, b"2", 1)
