@@ -128,7 +128,8 @@ class Readiness:
         if not self._is_trying and now_ms - self._began_ms >= TRIAL_INTERVAL_MS:
             self._is_trying, self._began_ms, self._last_index = True, now_ms, self._core.last_index
             self._asked, self._is_answered = (NOBODY, 0), False
-        if self._is_trying and self._proposer.session:
+        # The entry that opens the session may lie behind a long write. KILL needs no session.
+        if self._is_trying and (self._proposer.session or self._gate.is_closed):
             self._ask(now_ms)
 
     def on_answer(self, sender: NodeId) -> None:

@@ -1,11 +1,13 @@
 """`respraft status`, the status page and RAFT.EVENTS on real clusters."""
 
+import contextlib
 import json
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
+import redis
 
 from respraft.cli.survey import survey, survey_any
 from respraft.net.client import parse_server
@@ -117,6 +119,27 @@ def test_a_wrong_clock_a_slow_disk_and_a_partition_are_named(tmp_path: Path, pro
         eventually(lambda: "Node 2 runs, but it is cut off from the leader" in findings(cluster, 2))
         eventually(lambda: "Node 2 does not answer" in findings_of_page(cluster, 1))
         eventually(lambda: "the network between them is broken" in findings_of_page(cluster, 2))
+
+
+def test_all_views_agree_on_a_node_that_is_heard_but_hears_nothing(tmp_path: Path, proxy: Proxy) -> None:
+    settings = {"client": {"cluster_replies": True, "park_ms": 2000, "request_timeout_ms": 2000}}
+    with Cluster(tmp_path, settings=settings, between=lambda node: proxy.open(node.peer_port)) as cluster:
+        deaf, other = cluster.start().followers()
+        usable = {cluster.nodes[each].client_port for each in cluster.others(deaf)}
+        proxy.set([(each, deaf) for each in cluster.others(deaf)], Rule(held=True))
+        eventually(lambda: cluster.http(deaf, "/readyz")[0] == 503)
+        with cluster.client(deaf) as client:
+            assert client.execute_command("CLUSTER INFO")["cluster_state"] == "fail"
+
+        def is_left_out() -> bool:
+            with cluster.client(other) as client, contextlib.suppress(redis.ResponseError):
+                [[first, last, *nodes]] = client.execute_command("CLUSTER", "SLOTS")
+                replicas = client.execute_command("SENTINEL", "REPLICAS", "mymaster")
+                return (first, last, {node[1] for node in nodes}, len(replicas)) == (0, 16383, usable, 1)
+            return False
+
+        eventually(is_left_out)
+        assert judge(survey(parse_server(address(cluster, other)))).survives in (0, None)
 
 
 def announce(cluster: Cluster, addresses: dict[int, str]) -> None:

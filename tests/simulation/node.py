@@ -45,6 +45,10 @@ from tests.simulation.stalls import Hangs
 from tests.simulation.state_disk import AlwaysAhead, SimulatedThread, StateDisk
 from tests.simulation.states import SimulatedStates
 
+TRIALS_FROM_SEED = 120
+"""In odd seeds from this one on, nodes try their readiness, as servers do. Lower seeds are the first to find
+mutations, and more messages would move those."""
+
 
 class ProcessDied(Exception):
     """The power failed during a step."""
@@ -357,6 +361,7 @@ class SimulatedNode:
             core=self.core,
             machine=self.machine,
         )
+        self.replica.readiness.active = world.seed >= TRIALS_FROM_SEED and world.seed % 2 == 1
         self.up, self.paused, self.write = True, False, None
         self.replica.watch_turn = lambda applied, effects: world.turned(self, applied, effects)
         self.replica.watch_wrong_state = lambda: world.gave_up_state(self)
