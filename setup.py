@@ -49,7 +49,7 @@ MODULES: Final = (
     "respraft/engine/charges.py",
     "respraft/engine/command_stats.py",
     "respraft/engine/context.py",
-    "respraft/engine/costs.py",
+    "respraft/costs.py",
     "respraft/engine/definition.py",
     "respraft/engine/effects.py",
     "respraft/engine/executor.py",

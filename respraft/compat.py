@@ -40,7 +40,7 @@ class _Level2:
         # Level 2.
 
         self.charges_weights: Final = level >= 2
-        """The weights of `engine/costs.py` and of each `Definition` count as work."""
+        """The weights of `costs.py` and of each `Definition` count as work."""
         self.large_transactions: Final = level >= 2
         """A transaction has a higher limit for work than a single command."""
         self.scripts_share_work: Final = level >= 2

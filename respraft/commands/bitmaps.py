@@ -6,13 +6,14 @@ from operator import and_, or_, xor
 from typing import Final, NamedTuple
 
 from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.costs import COUNTED_BITS_PER_ELEMENT
 from respraft.engine.context import Context
-from respraft.engine.costs import COUNTED_BITS_PER_ELEMENT
 from respraft.engine.definition import (
     DENY_OOM,
     FAST,
     FIRST,
     READONLY,
+    RETURNS_DATA,
     WRITE,
     Args,
     KeyRange,
@@ -68,7 +69,7 @@ def bitcount(ctx: Context, args: Args) -> int:
     if last < first < 0:
         return 0
     start, end = _range(first, last, length, in_bits=in_bits)
-    ctx.budget.spend_more(max(0, end - start) // COUNTED_BITS_PER_ELEMENT)
+    ctx.budget.spend(max(0, end - start) // COUNTED_BITS_PER_ELEMENT, as_weight=True)
     parts = ctx.string_parts(args[1], start >> 3, (end + 7) >> 3)
     return sum(_masked(offset, part, start, end).bit_count() for offset, part in parts)
 
@@ -95,7 +96,7 @@ def bitpos(ctx: Context, args: Args) -> int:
     return end if not wanted and len(args) <= 4 else -1
 
 
-@command("BITOP", arity=-4, flags=WRITE | DENY_OOM, keys=KeyRange(2, -1, 1))
+@command("BITOP", arity=-4, flags=WRITE | DENY_OOM | RETURNS_DATA, keys=KeyRange(2, -1, 1))
 def bitop(ctx: Context, args: Args) -> int:
     """Combine strings bit by bit, and store the result; return its length."""
     name, target, sources = args[1].upper(), args[2], args[3:]
@@ -106,15 +107,15 @@ def bitop(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", f"BITOP {name.decode()} must be called with at least two source keys.")
     if name == b"NOT" and len(sources) != 1:
         raise ReplyError("ERR", "BITOP NOT must be called with a single source key.")
-    ctx.spend(len(sources))
+    ctx.budget.spend(len(sources))
     values = [ctx.get_string(key) or b"" for key in sources]
     length = max(map(len, values))
-    ctx.budget.spend_bytes(length)  # Building the result from integers costs more than reading the strings.
+    ctx.budget.touch(length)  # Building the result from integers costs more than reading the strings.
     if not length:
         if ctx.delete(target):
             ctx.notify(GENERIC_EVENT, "del", target)
         return 0
-    ctx.budget.touch(length * len(values))
+    ctx.budget.touch(length * len(values), briefly=True)
     numbers = (int.from_bytes(value, "big") << 8 * (length - len(value)) for value in values)
     ctx.set_string(target, _combined(name, numbers, length).to_bytes(length, "big"))
     ctx.notify(STRING_EVENT, "set", target)

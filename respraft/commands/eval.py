@@ -15,9 +15,9 @@ after a restart. Scripts that EVAL added are evicted when the cache is full (`ke
 from hashlib import sha1
 from typing import Final
 
+from respraft.costs import LONG_CODE_BYTES
 from respraft.engine.charges import charged_help, spend_on_code
 from respraft.engine.context import Context
-from respraft.engine.costs import LONG_CODE_BYTES
 from respraft.engine.definition import (
     CALLS,
     LOADING,
@@ -123,7 +123,7 @@ def load(ctx: CallingContext, args: Args) -> Reply:
 @command("SCRIPT|EXISTS", arity=-3, flags=NO_SCRIPT, kind=Kind.READ)
 def exists(ctx: Context, args: Args) -> Reply:
     """Tell for each SHA-1 whether the script cache has it."""
-    ctx.spend(len(args))
+    ctx.budget.spend(len(args))
     return [int(ctx.keyspace.scripts.get(name.lower()) is not None) for name in args[2:]]
 
 

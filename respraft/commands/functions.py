@@ -7,13 +7,14 @@ They are stored in a system table, like the script cache (`keyspace/system_table
 """
 
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
-from respraft.engine.charges import charged_help, spend_on_code
+from respraft.costs import DUMPED_LIBRARY_STEPS, LIBRARY_STEPS
+from respraft.engine.charges import charged_help, spend_on_code, touch_payload
 from respraft.engine.context import Context
-from respraft.engine.costs import DUMPED_LIBRARY_STEPS, LIBRARY_STEPS
 from respraft.engine.definition import (
     ALLOW_BUSY,
     CALLS,
@@ -23,6 +24,7 @@ from respraft.engine.definition import (
     NO_MANDATORY_KEYS,
     NO_SCRIPT,
     READONLY,
+    RETURNS_DATA,
     SKIP_MONITOR,
     STALE,
     WRITE,
@@ -153,7 +155,7 @@ def list_(ctx: CallingContext, args: Args) -> Reply:
             at += 1
             if at == len(args):
                 raise ReplyError("ERR", "library name argument was not given")
-            matches = compile_glob(args[at].lower(), ctx.spend, has_limit=not ctx.budget.may_be_long)
+            matches = compile_glob(args[at].lower(), ctx.budget.spend, has_limit=not ctx.budget.may_be_long)
         else:
             raise ReplyError("ERR", f"Unknown argument {quoted(args[at])}")
         at += 1
@@ -168,11 +170,11 @@ def list_(ctx: CallingContext, args: Args) -> Reply:
 def dump(ctx: CallingContext, _args: Args) -> Reply:
     """Return all libraries in the format of Redis."""
     codes = [library.code for library in _libraries(ctx).values()]
-    ctx.budget.spend_more_bytes(sum(map(len, codes)))  # They are compressed.
+    touch_payload(ctx, sum(map(len, codes)))  # They are compressed.
     return seal(b"".join([bytes((_LIBRARY,)) + encode_string(code) for code in codes]))
 
 
-@command("FUNCTION|RESTORE", arity=-3, flags=WRITE | DENY_OOM | NO_SCRIPT)
+@command("FUNCTION|RESTORE", arity=-3, flags=WRITE | DENY_OOM | NO_SCRIPT | RETURNS_DATA)
 def restore(ctx: CallingContext, args: Args) -> Reply:
     """Load the libraries of FUNCTION DUMP."""
     if len(args) > 4:
@@ -183,10 +185,10 @@ def restore(ctx: CallingContext, args: Args) -> Reply:
         raise ReplyError("ERR", text)
     try:
         payload = unseal(args[2], any_version=ctx.compat.newer_payloads)
-        codes = list(_codes(Reader(payload, ctx.spend, ctx.budget.spend_more_bytes)))
+        codes = list(_codes(Reader(payload, ctx.budget.spend, partial(touch_payload, ctx))))
     except BadValue:
         raise ReplyError("ERR", "DUMP payload version or checksum are wrong") from None
-    ctx.budget.step(DUMPED_LIBRARY_STEPS * len(codes))
+    ctx.budget.spend(DUMPED_LIBRARY_STEPS * len(codes), as_steps=True)
     if policy == b"FLUSH":
         ctx.keyspace.libraries.clear()
     for code in codes:
@@ -241,7 +243,7 @@ def _call(ctx: CallingContext, args: Args, *, must_read: bool) -> Reply:
     if found is None:
         scripting.report_unloadable(library, _DAMAGED)
         raise not_loadable(library)
-    ctx.budget.touch(len(found.code))
+    ctx.budget.touch(len(found.code), briefly=True)
     return scripting.run_function(args, library, found.code, function, read_only=reads)
 
 
@@ -254,7 +256,7 @@ def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:
             raise ReplyError("ERR", f"Library '{quoted(name)}' already exists")
         _delete(ctx, name)
     spend_on_code(ctx, code)
-    ctx.budget.step(LIBRARY_STEPS)
+    ctx.budget.spend(LIBRARY_STEPS, as_steps=True)
     library = ctx.executor.scripting.load_library(code)
     functions = [(each.name, each.description, list(each.flags)) for each in library.functions]
     for function, _, flags in functions:
@@ -297,15 +299,15 @@ def library_codes(texts: SystemTable) -> list[bytes]:
 def _libraries(ctx: CallingContext) -> Mapping[bytes, _Stored]:
     """Return all libraries that can be loaded, and charge for decoding them."""
     if len(ctx.keyspace.libraries) > FEW_FUNCTIONS:
-        ctx.spend(len(ctx.keyspace.libraries))
+        ctx.budget.spend(len(ctx.keyspace.libraries))
     libraries = {}
     for name, library in _by_name(ctx.keyspace.libraries).items():
         if library is None:
             ctx.executor.scripting.report_unloadable(name, _DAMAGED)
             continue
-        ctx.budget.touch(len(library.code))
+        ctx.budget.touch(len(library.code), briefly=True)
         if ctx.budget.counts_rows:
-            ctx.spend(1 + len(library.functions))
+            ctx.budget.spend(1 + len(library.functions))
         libraries[name] = library
     return libraries
 

@@ -14,8 +14,8 @@ from fractions import Fraction
 from typing import Final, NamedTuple
 
 from respraft.commands.sorted_sets import store, zadd
+from respraft.costs import AREA_ELEMENTS
 from respraft.engine.context import Context
-from respraft.engine.costs import AREA_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
 from respraft.engine.numbers import format_long_double, parse_double, parse_int64
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
@@ -119,7 +119,7 @@ def geoadd(ctx: Context, args: Args) -> Reply:
 @command("GEOPOS", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
 def geopos(ctx: Context, args: Args) -> list[list[Decimal] | NullArray]:
     """Return the longitude and latitude of members."""
-    ctx.spend(len(args))
+    ctx.budget.spend(len(args))
     scores = ctx.open(SortedSet, args[1]).scores(args[2:])
     return [NULL_ARRAY if score is None else coordinates(score) for score in scores]
 
@@ -127,7 +127,7 @@ def geopos(ctx: Context, args: Args) -> list[list[Decimal] | NullArray]:
 @command("GEOHASH", arity=-2, flags=READONLY, keys=FIRST, work=6, work_each=3)
 def geohash(ctx: Context, args: Args) -> list[bytes | None]:
     """Return members in the notation of geohash.org."""
-    ctx.spend(len(args))
+    ctx.budget.spend(len(args))
     scores = ctx.open(SortedSet, args[1]).scores(args[2:])
     return [None if score is None else _letters(point_of(int(score))) for score in scores]
 
@@ -311,7 +311,7 @@ def _store(ctx: Context, search: Search, key: bytes) -> int:
 
 
 def _found(ctx: Context, search: Search, key: bytes) -> list[Found]:
-    ctx.spend(AREA_ELEMENTS)
+    ctx.budget.spend(AREA_ELEMENTS)
     places = ctx.open(SortedSet, key)
     if search.centre is None or places.empty:
         return []
@@ -323,7 +323,7 @@ def _found(ctx: Context, search: Search, key: bytes) -> list[Found]:
         if len(found) == limit:
             break
     looked_at = ctx.budget.work_used - work_before
-    ctx.budget.spend_more((looked_at if search.radius is not None else 2 * looked_at) + len(found))
+    ctx.budget.spend((looked_at if search.radius is not None else 2 * looked_at) + len(found), as_weight=True)
     if search.order:
         found.sort(key=lambda one: one.distance, reverse=search.order == b"DESC")
     return found[: search.count] if search.count else found
@@ -336,7 +336,7 @@ def _inside(ctx: Context, search: Search, places: SortedSet) -> Iterator[Found]:
     for low, high in _ranges(search, centre):
         first = encode_score(float(low))
         for entry in places.entries(first, encode_score(float(high))):
-            ctx.spend(1)
+            ctx.budget.spend(1)
             score = decode_score(entry)
             point = point_of(int(score))
             if search.radius is None and not _in_box(search, centre, point):

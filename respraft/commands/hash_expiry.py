@@ -19,7 +19,7 @@ from respraft.commands.expiry import (
 )
 from respraft.engine.arguments import parse_from
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, RETURNS_DATA, WRITE, Args, command
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.hashes import Hash
@@ -128,18 +128,18 @@ def _open_with_fields(
         found = ctx.open(Hash, args[1])
         return found, _counted_fields(ctx, args, 2, "Number of fields must be a positive integer")
     fields = _parse_fields(args, 2, refusal=refusal)
-    ctx.spend(len(fields))
+    ctx.budget.spend(len(fields))
     return ctx.open(Hash, args[1]), fields
 
 
-@command("HGETEX", arity=-5, flags=WRITE | FAST, keys=FIRST, work=14, work_each=14)
+@command("HGETEX", arity=-5, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=14, work_each=14)
 def hgetex(ctx: Context, args: Args) -> list[bytes | None]:
     """Return the values of fields, and change their TTL."""
     args = _options_first(ctx, args, 2, (*TIME_UNITS, b"PERSIST"))
     at = _find_fields(args, 2)
     options = parse_options(args[2:at], 0, (b"PERSIST",))
     fields = _parse_fields(args, at)
-    ctx.spend(len(fields))
+    ctx.budget.spend(len(fields))
     changed = ctx.open(Hash, args[1])
     expire_at = NO_EXPIRE_TIME
     if options.unit is not None:
@@ -171,7 +171,7 @@ def hsetex(ctx: Context, args: Args) -> int:
     if options.unit is not None:
         expire_at = _parse_expiry(ctx, options.amount, options.unit, "hsetex")
     fields = pairs[::2]
-    ctx.spend(len(fields))
+    ctx.budget.spend(len(fields))
     changed = ctx.open(Hash, args[1])
     if not _allows(options.flags, changed, fields):
         return 0
@@ -187,11 +187,11 @@ def hsetex(ctx: Context, args: Args) -> int:
     return 1
 
 
-@command("HGETDEL", arity=-5, flags=WRITE | FAST, keys=FIRST, work=5, work_each=5)
+@command("HGETDEL", arity=-5, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=5, work_each=5)
 def hgetdel(ctx: Context, args: Args) -> list[bytes | None]:
     """Return the values of fields, and delete the fields."""
     fields = _parse_fields(args, 2)
-    ctx.spend(len(fields))
+    ctx.budget.spend(len(fields))
     changed = ctx.open(Hash, args[1])
     values = []
     for field in fields:
@@ -218,7 +218,7 @@ def _expire(ctx: Context, args: Args, unit: TimeUnit, command: str) -> list[int]
         conditions = parse_conditions(args[3:at])
         fields = _parse_fields(args, at)
         expire_at = _parse_expiry(ctx, args[2], unit, command)
-        ctx.spend(len(fields))
+        ctx.budget.spend(len(fields))
         changed = ctx.open(Hash, args[1])
     changed.expect_ttls()
     replies = []
@@ -272,7 +272,7 @@ def _counted_fields(ctx: Context, args: Args, at: int, if_not_positive: str) -> 
     fields = args[at + 2 :]
     if parse_from(args[at + 1], 1, if_not_positive) != len(fields):
         raise ReplyError("ERR", "The `numfields` parameter must match the number of arguments")
-    ctx.spend(len(fields))
+    ctx.budget.spend(len(fields))
     return fields
 
 

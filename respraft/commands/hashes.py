@@ -9,10 +9,20 @@ from operator import itemgetter
 from typing import Final
 
 from respraft.commands.keys import remove_all, scan_elements
+from respraft.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
 from respraft.engine.charges import spend_on_digits, spend_on_draws
 from respraft.engine.context import Context
-from respraft.engine.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.definition import (
+    DENY_OOM,
+    DRAWS,
+    FAST,
+    FIRST,
+    READONLY,
+    RETURNS_DATA,
+    WRITE,
+    Args,
+    command,
+)
 from respraft.engine.effects import HASH_EVENT
 from respraft.engine.numbers import (
     INT64_MAX,
@@ -68,17 +78,17 @@ def hget(ctx: Context, args: Args) -> bytes | None:
     return ctx.open(Hash, args[1]).get(args[2])
 
 
-@command("HMGET", arity=-3, flags=READONLY | FAST, keys=FIRST)
+@command("HMGET", arity=-3, flags=READONLY | FAST | RETURNS_DATA, keys=FIRST)
 def hmget(ctx: Context, args: Args) -> list[bytes | None]:
     """Return the values of many fields."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     return ctx.open(Hash, args[1]).get_many(args[2:])
 
 
 @command("HDEL", arity=-3, flags=WRITE | FAST, keys=FIRST, work=5, work_each=5)
 def hdel(ctx: Context, args: Args) -> int:
     """Delete fields; return how many of them were there."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     changed = ctx.open(Hash, args[1])
     removed = remove_all(ctx, changed, args[2:])
     if removed:
@@ -104,19 +114,19 @@ def hexists(ctx: Context, args: Args) -> int:
     return int(ctx.open(Hash, args[1]).get(args[2]) is not None)
 
 
-@command("HGETALL", arity=2, flags=READONLY, keys=FIRST)
+@command("HGETALL", arity=2, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def hgetall(ctx: Context, args: Args) -> Reply:
     """Return all fields with their values."""
     return _read_all(ctx, args, FlatMap)
 
 
-@command("HKEYS", arity=2, flags=READONLY, keys=FIRST)
+@command("HKEYS", arity=2, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def hkeys(ctx: Context, args: Args) -> Reply:
     """Return all fields."""
     return _read_all(ctx, args, lambda flat: flat[::2])
 
 
-@command("HVALS", arity=2, flags=READONLY, keys=FIRST)
+@command("HVALS", arity=2, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def hvals(ctx: Context, args: Args) -> Reply:
     """Return all values."""
     return _read_all(ctx, args, lambda flat: flat[1::2])
@@ -146,7 +156,7 @@ def hincrbyfloat(ctx: Context, args: Args) -> bytes:
     increment = parse_long_double(args[3])
     if increment is None:
         raise ReplyError("ERR", "value is NaN or Infinity")
-    ctx.spend(FLOAT_ELEMENTS)
+    ctx.budget.spend(FLOAT_ELEMENTS)
     changed = ctx.open(Hash, args[1])
     value = changed.get(args[2])
     spend_on_digits(ctx, value)
@@ -171,7 +181,7 @@ def hscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     return [cursor, [each for item in items for each in item]]
 
 
-@command("HRANDFIELD", arity=-2, flags=READONLY, keys=FIRST, work=5)
+@command("HRANDFIELD", arity=-2, flags=READONLY | RETURNS_DATA | DRAWS, keys=FIRST, work=5)
 def hrandfield(ctx: Context, args: Args) -> bytes | list[bytes] | Pairs | None:
     """Return a random field, or several. With a negative count, they may repeat."""
     if len(args) == 2:
@@ -189,7 +199,7 @@ def hrandfield(ctx: Context, args: Args) -> bytes | list[bytes] | Pairs | None:
 
 def _put_all(ctx: Context, args: Args) -> int:
     """Put the pairs that follow the key into a hash; return how many fields are new."""
-    ctx.spend(len(args) // 2 - 1)
+    ctx.budget.spend(len(args) // 2 - 1)
     changed = ctx.open(Hash, args[1])
     new = changed.put_all(args[2:])
     ctx.save(args[1], changed, HASH_EVENT, "hset")
@@ -201,9 +211,9 @@ def _read_all(ctx: Context, args: Args, shape: Callable[[list[bytes]], Array]) -
     on."""
     found = ctx.open(Hash, args[1])
     if not found.collection:
-        ctx.spend(len(found) // PACKED_PER_ELEMENT)
+        ctx.budget.spend(len(found) // PACKED_PER_ELEMENT)
         return shape(found.flat())
-    ctx.budget.spend_bytes(found.size)
+    ctx.budget.touch(found.size)
     return read_all(
         ctx, args, found, found.places, lambda first, last: shape(found.flat_between(first, last))
     )
@@ -220,7 +230,7 @@ def _drawn(ctx: Context, found: Hash, count: int) -> list[tuple[bytes, bytes]]:
     if len(found) == size:
         return draw(ctx.random, size, count, found.items_at)
     # Expired fields keep their positions until they are removed, which happens soon.
-    ctx.spend(size)
+    ctx.budget.spend(size)
     items = list(found.items())
     return (
         draw(ctx.random, len(items), count, lambda positions: [items[at] for at in positions])

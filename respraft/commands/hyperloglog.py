@@ -19,8 +19,8 @@ from itertools import accumulate
 from typing import Final
 
 from respraft.commands.strings import STRING_BYTES_MAX
+from respraft.costs import HASHED_BYTES_PER_STEP, SPARSE_BYTES_PER_ELEMENT
 from respraft.engine.context import Context
-from respraft.engine.costs import HASHED_BYTES_PER_STEP, SPARSE_BYTES_PER_ELEMENT
 from respraft.engine.definition import (
     ADMIN,
     ALL,
@@ -74,8 +74,8 @@ _RUNS: Final = re.compile(rb"\x00+|([^\x00])\1{0,3}", re.DOTALL)
 def pfadd(ctx: Context, args: Args) -> int:
     """Add elements; return 1 if the estimate may have changed."""
     key = args[1]
-    ctx.spend(len(args))
-    ctx.budget.step(sum(map(len, args)) // HASHED_BYTES_PER_STEP)
+    ctx.budget.spend(len(args))
+    ctx.budget.spend(sum(map(len, args)) // HASHED_BYTES_PER_STEP, as_steps=True)
     wanted: dict[int, int] = {}
     for element in args[2:]:
         register, count = _hashed(element)
@@ -87,7 +87,7 @@ def pfadd(ctx: Context, args: Args) -> int:
         if not _set_dense(ctx, key, value, wanted):
             return 0
     elif len(wanted) <= FEW:
-        ctx.budget.spend_more(len(value) // SPARSE_BYTES_PER_ELEMENT)
+        ctx.budget.spend(len(value) // SPARSE_BYTES_PER_ELEMENT, as_weight=True)
         changed = _set_sparse(value, wanted)
         if changed == value:
             return 0
@@ -108,18 +108,18 @@ def pfadd(ctx: Context, args: Args) -> int:
 @command("PFCOUNT", arity=-2, flags=READONLY, keys=ALL, differs=True)
 def pfcount(ctx: Context, args: Args) -> int:
     """Estimate the cardinality of the union of HyperLogLogs. It does not cache the result in the key."""
-    ctx.spend(len(args) * REGISTERS // 100)
+    ctx.budget.spend(len(args) * REGISTERS // 100)
     return _estimate(_union(_present(ctx, args[1:])))
 
 
 @command("PFMERGE", arity=-2, flags=WRITE | DENY_OOM, keys=ALL)
 def pfmerge(ctx: Context, args: Args) -> SimpleString:
     """Store the union of several keys, the target included."""
-    ctx.spend(len(args) * REGISTERS // 100)
+    ctx.budget.spend(len(args) * REGISTERS // 100)
     values = _present(ctx, args[1:])
     dense = any(value[4] == _DENSE for value in values)
     if dense:
-        ctx.budget.spend_more(REGISTERS // 50)
+        ctx.budget.spend(REGISTERS // 50, as_weight=True)
     _store(ctx, args[1], ctx.string_length(args[1]) or _EMPTY_BYTES, {}, _union(values), dense=dense)
     ctx.notify(STRING_EVENT, "pfadd", args[1])
     return OK
@@ -128,7 +128,7 @@ def pfmerge(ctx: Context, args: Args) -> SimpleString:
 @command("PFDEBUG", arity=3, flags=WRITE | DENY_OOM | ADMIN, keys=SECOND)
 def pfdebug(ctx: Context, args: Args) -> Reply:
     """Show how a HyperLogLog is stored."""
-    ctx.spend(REGISTERS // 100)
+    ctx.budget.spend(REGISTERS // 100)
     arg, key = args[1].upper(), args[2]
     value = _string(ctx, key)
     if value is None:
@@ -151,7 +151,7 @@ def pfdebug(ctx: Context, args: Args) -> Reply:
 @command("PFSELFTEST", arity=1, flags=ADMIN, kind=Kind.READ, work=4000)
 def pfselftest(ctx: Context, _args: Args) -> SimpleString:
     """Check on generated elements that registers keep their values, and that estimates are good."""
-    ctx.spend(SELFTEST_ELEMENTS)
+    ctx.budget.spend(SELFTEST_ELEMENTS)
     registers = bytearray([place * 7 & 63 for place in range(REGISTERS)])
     if _unpacked(_packed(registers)) != registers:
         raise ReplyError("TESTFAILED", "registers do not keep their values")

@@ -9,10 +9,10 @@ from fractions import Fraction
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, remove_ttl
+from respraft.costs import FLOAT_ELEMENTS
 from respraft.engine.arguments import parse_from
 from respraft.engine.charges import spend_on_digits
 from respraft.engine.context import Context
-from respraft.engine.costs import FLOAT_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.effects import STRING_EVENT
 from respraft.engine.numbers import (
@@ -133,7 +133,7 @@ def _parse(ctx: Context, args: Args) -> _Request:
             raise syntax_error()
         options[option] = value
         if option == b"BYFLOAT":
-            ctx.spend(3 * FLOAT_ELEMENTS)  # Two sums, and two bounds.
+            ctx.budget.spend(3 * FLOAT_ELEMENTS)  # Two sums, and two bounds.
         spend_on_digits(ctx, value)
         if option in (b"BYINT", b"BYFLOAT"):
             increment = _parse_number(value, "Increment", is_float=option == b"BYFLOAT")

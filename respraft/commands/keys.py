@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 
 from respraft.engine.arguments import parse_database
 from respraft.engine.context import Context
-from respraft.engine.definition import ALL, DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
+from respraft.engine.definition import ALL, DENY_OOM, DRAWS, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
 from respraft.engine.glob import compile_filter, compile_glob
 from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_keys
@@ -66,7 +66,7 @@ _Elements = TypeVar("_Elements", Hash, Set, SortedSet)
 @command("UNLINK", arity=-2, flags=WRITE | FAST, keys=ALL, differs=True)
 def del_(ctx: Context, args: list[bytes]) -> int:
     """Delete keys at once; return how many there were. The size of their values does not matter."""
-    ctx.spend(len(args) - 1)
+    ctx.budget.spend(len(args) - 1)
     deleted = [key for key in args[1:] if ctx.delete(key)]
     for key in deleted:
         ctx.notify(GENERIC_EVENT, "del", key)
@@ -126,7 +126,7 @@ def copy(ctx: Context, args: list[bytes]) -> int:
     return 1
 
 
-@command("RANDOMKEY", arity=1, flags=READONLY, work=8)
+@command("RANDOMKEY", arity=1, flags=READONLY | DRAWS, work=8)
 def randomkey(ctx: Context, _args: list[bytes]) -> bytes | None:
     """Return a random key; nil if there is none."""
     return random_key(ctx)
@@ -161,9 +161,10 @@ def flushall(ctx: Context, args: list[bytes]) -> SimpleString:
 def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
     """Return the keys that match a pattern."""
     if not ctx.compat.scans_in_bulk:
-        return list(filter(compile_glob(args[1], ctx.spend), all_keys(ctx)))
-    ctx.budget.expect(ctx.data.count)  # Even its first key needs all buffered keys to be sorted.
-    return matching_keys(ctx, compile_filter(args[1], ctx.spend))[1]
+        return list(filter(compile_glob(args[1], ctx.budget.spend), all_keys(ctx)))
+    if ctx.budget.is_first_try and ctx.budget.work_used + ctx.data.count > ctx.budget.work_max:
+        raise ctx.budget.give_up()  # Even its first key needs all buffered keys to be sorted.
+    return matching_keys(ctx, compile_filter(args[1], ctx.budget.spend))[1]
 
 
 @command("SCAN", arity=-2, flags=READONLY, work=4)
@@ -173,7 +174,7 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     pattern, count, type_name, _ = _parse_scan_options(ctx, args, 2)
     count = min(count, SCAN_COUNT_MAX)
     if ctx.compat.short_cursors:
-        select = compile_filter(pattern, ctx.spend)
+        select = compile_filter(pattern, ctx.budget.spend)
         count, enough = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
         following, found = short_page(
             ctx.data.records,
@@ -182,7 +183,7 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
             lambda place, keys_max, bucket: matching_keys(ctx, select, place, keys_max, enough, bucket),
         )
     else:
-        matches = compile_glob(pattern, ctx.spend)
+        matches = compile_glob(pattern, ctx.budget.spend)
         following, found = scan_keys(ctx, cursor, count)
         found = list(filter(matches, found))
     if type_name is not None:
@@ -212,9 +213,9 @@ def scan_elements(
     pattern, count, type_name, names_only = _parse_scan_options(ctx, args, 3)
     if type_name is not None:
         raise syntax_error()
-    matches = compile_glob(pattern, ctx.spend, has_limit=not ctx.budget.may_be_long)
+    matches = compile_glob(pattern, ctx.budget.spend, has_limit=not ctx.budget.may_be_long)
     following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX), short=ctx.compat.short_cursors)
-    ctx.spend(len(elements))
+    ctx.budget.spend(len(elements))
     matching = [element for element in elements if matches(name(element))]
     return b"%d" % following, matching, names_only, found
 
@@ -239,7 +240,7 @@ def _rename(ctx: Context, source: bytes, target: bytes) -> None:
 
 
 def _count(ctx: Context, args: list[bytes], test: Callable[[bytes], bool]) -> int:
-    ctx.spend(len(args) - 1)
+    ctx.budget.spend(len(args) - 1)
     return sum(1 for key in args[1:] if test(key))
 
 

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from respraft.costs import FRONT_ELEMENTS
 from respraft.engine.arguments import (
     parse_from,
     parse_pop_count,
@@ -10,7 +11,6 @@ from respraft.engine.arguments import (
 )
 from respraft.engine.blocking import check_seconds, waits_for
 from respraft.engine.context import Context
-from respraft.engine.costs import FRONT_ELEMENTS
 from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,
@@ -21,6 +21,7 @@ from respraft.engine.definition import (
     MOVABLE_KEYS,
     NO_SCRIPT,
     READONLY,
+    RETURNS_DATA,
     WRITE,
     Pushes,
     command,
@@ -67,23 +68,23 @@ def rpushx(ctx: Context, args: list[bytes]) -> int:
     return _push(ctx, args[1], args[2:], front=False) if ctx.exists(args[1]) else 0
 
 
-@command("LPOP", arity=-2, flags=WRITE | FAST, keys=FIRST, work=5)
+@command("LPOP", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=5)
 def lpop(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | NullArray | None:
     """LPOP key [count]."""
     return _pop(ctx, args, front=True)
 
 
-@command("RPOP", arity=-2, flags=WRITE | FAST, keys=FIRST, work=5)
+@command("RPOP", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=5)
 def rpop(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | NullArray | None:
     """RPOP key [count]."""
     return _pop(ctx, args, front=False)
 
 
-@command("LMPOP", arity=-4, flags=WRITE | MOVABLE_KEYS, more_keys=counted(1), work=5)
+@command("LMPOP", arity=-4, flags=WRITE | MOVABLE_KEYS | RETURNS_DATA, more_keys=counted(1), work=5)
 def lmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]] | NullArray:
     """LMPOP numkeys key [key ...] LEFT | RIGHT [COUNT count]."""
     keys, front, count = parse_pop_options(args, (b"LEFT", b"RIGHT"))
-    ctx.spend(len(keys))
+    ctx.budget.spend(len(keys))
     for key in keys:
         found = ctx.open(List, key)
         if not found.empty:
@@ -107,14 +108,14 @@ def lindex(ctx: Context, args: list[bytes]) -> bytes | None:
     return None if index is None else found.get(index)
 
 
-@command("LRANGE", arity=4, flags=READONLY, keys=FIRST)
+@command("LRANGE", arity=4, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def lrange(ctx: Context, args: list[bytes]) -> Reply:
     """LRANGE key start stop."""
     start, stop = parse_int64(args[2]), parse_int64(args[3])
     found = ctx.open(List, args[1])
     first, last = slice_of(start, stop, len(found))
     if first < last:
-        ctx.budget.spend_bytes(found.size * (last - first) // len(found))
+        ctx.budget.touch(found.size * (last - first) // len(found))
     return read_all(
         ctx, args, found, last - first, lambda start, stop: list(found.elements(first + start, first + stop))
     )
@@ -135,7 +136,7 @@ def lpos(ctx: Context, args: list[bytes]) -> int | list[int] | None:
             continue
         if count is None:
             return index
-        ctx.spend(1)
+        ctx.budget.spend(1)
         matches.append(index)
         if len(matches) == count:
             break
@@ -182,7 +183,7 @@ def lrem(ctx: Context, args: list[bytes]) -> int:
     most = min(abs(count), len(changed)) if count else len(changed)
     removed = changed.remove(args[3], most, reverse=count < 0, spend=spend)
     if removed:
-        ctx.spend(removed)
+        ctx.budget.spend(removed)
         ctx.save(args[1], changed, LIST_EVENT, "lrem")
     return removed
 
@@ -195,9 +196,9 @@ def ltrim(ctx: Context, args: list[bytes]) -> SimpleString:
     if not changed.empty:
         start, stop = slice_of(start, stop, len(changed))
         if ctx.compat.trims_unread:
-            changed.cut(start, stop, ctx.spend)
+            changed.cut(start, stop, ctx.budget.spend)
         else:
-            ctx.spend(min(stop - start, len(changed) - (stop - start)))
+            ctx.budget.spend(min(stop - start, len(changed) - (stop - start)))
             changed.trim(start, stop)
         ctx.save(args[1], changed, LIST_EVENT, "ltrim")
     return OK
@@ -244,7 +245,7 @@ def brpop(ctx: Context, args: list[bytes]) -> list[bytes] | NullArray:
 @command(
     "BLMPOP",
     arity=-5,
-    flags=WRITE | BLOCKING | MOVABLE_KEYS,
+    flags=WRITE | BLOCKING | MOVABLE_KEYS | RETURNS_DATA,
     more_keys=counted(2),
     waits=waits_for(LIST, 1),
     work=5,
@@ -296,9 +297,9 @@ def _push(ctx: Context, key: bytes, elements: list[bytes], *, front: bool) -> in
 
 def _take(ctx: Context, key: bytes, changed: List, count: int, *, front: bool) -> list[bytes]:
     """Pop elements of a list that is open, and store what is left."""
-    ctx.spend(min(count, len(changed)))
+    ctx.budget.spend(min(count, len(changed)))
     if front and changed.collection:
-        ctx.budget.spend_more(FRONT_ELEMENTS)
+        ctx.budget.spend(FRONT_ELEMENTS, as_weight=True)
     popped = changed.pop(count, front=front)
     ctx.save(key, changed, LIST_EVENT, "lpop" if front else "rpop")
     return popped
@@ -307,7 +308,7 @@ def _take(ctx: Context, key: bytes, changed: List, count: int, *, front: bool) -
 def _pop_first(ctx: Context, args: list[bytes], *, front: bool) -> list[bytes] | NullArray:
     """Pop an element of the first list that has one; return its key and the element."""
     check_seconds(ctx, args[-1])
-    ctx.spend(len(args))
+    ctx.budget.spend(len(args))
     for key in args[1:-1]:
         changed = ctx.open(List, key)
         if not changed.empty:
@@ -348,8 +349,8 @@ def _move(
 def _begin_search(ctx: Context, elements: int) -> Spend:
     """Charge a search of so many elements, or return the function that charges each of its steps."""
     if ctx.compat.charges_searched_chunks and elements > CHUNK_ELEMENTS_MAX:
-        return ctx.spend
-    ctx.spend(elements // ELEMENTS_AT_ONCE)
+        return ctx.budget.spend
+    ctx.budget.spend(elements // ELEMENTS_AT_ONCE)
     return spend_nothing
 
 

@@ -1,13 +1,14 @@
 """Commands that inspect and move values: OBJECT, MEMORY USAGE, DUMP, RESTORE, MOVE and SWAPDB."""
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from respraft.commands.stream_dump import create_stream, read_stream
+from respraft.costs import RESTORED_ELEMENTS, RESTORED_TTL_ELEMENTS
 from respraft.engine.arguments import parse_database
-from respraft.engine.charges import charged_help
+from respraft.engine.charges import charged_help, touch_payload
 from respraft.engine.context import Context
-from respraft.engine.costs import RESTORED_ELEMENTS, RESTORED_TTL_ELEMENTS
 from respraft.engine.definition import (
     ASKING,
     DENY_OOM,
@@ -15,6 +16,7 @@ from respraft.engine.definition import (
     FIRST,
     LOADING,
     READONLY,
+    RETURNS_DATA,
     SECOND,
     STALE,
     WRITE,
@@ -166,7 +168,7 @@ def usage(ctx: Context, args: Args) -> int | None:
         maps.append(ctx.data.orders(number))
     for rows in maps:
         for row, value in rows.items(held=False):
-            ctx.spend(1)
+            ctx.budget.spend(1)
             size += ROW_OVERHEAD_BYTES + len(row) + len(value)
     return size
 
@@ -203,7 +205,7 @@ def swapdb(ctx: Context, args: Args) -> SimpleString:
     return OK
 
 
-@command("DUMP", arity=2, flags=READONLY, keys=FIRST, differs=True)
+@command("DUMP", arity=2, flags=READONLY | RETURNS_DATA, keys=FIRST, differs=True)
 def dump(ctx: Context, args: Args) -> bytes | None:
     """Return the value for RESTORE, in the oldest format of Redis that holds it: 7.0 for most values."""
     record = ctx.find(args[1])
@@ -213,8 +215,8 @@ def dump(ctx: Context, args: Args) -> bytes | None:
     return seal(value, version_for(value))
 
 
-@command("RESTORE", arity=-4, flags=WRITE | DENY_OOM, keys=FIRST, differs=True)
-@command("RESTORE-ASKING", arity=-4, flags=WRITE | DENY_OOM | ASKING, keys=FIRST, differs=True)
+@command("RESTORE", arity=-4, flags=WRITE | DENY_OOM | RETURNS_DATA, keys=FIRST, differs=True)
+@command("RESTORE-ASKING", arity=-4, flags=WRITE | DENY_OOM | ASKING | RETURNS_DATA, keys=FIRST, differs=True)
 def restore(ctx: Context, args: Args) -> SimpleString:
     """Create a key from the reply of DUMP, of Redis up to 8.8 or Valkey up to 9.1. IDLETIME and FREQ are
     ignored."""
@@ -242,7 +244,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
         ctx.set_expiry(key, expire_at)
     # An element costs more than in other commands. A large value can be restored nevertheless, but a script
     # or a transaction can do little more then.
-    ctx.budget.overdraw(RESTORED_ELEMENTS * (ctx.budget.work_used - work_before))
+    ctx.budget.spend(RESTORED_ELEMENTS * (ctx.budget.work_used - work_before), done=True)
     ctx.notify(GENERIC_EVENT, "restore", key)
     return OK
 
@@ -255,7 +257,7 @@ def _decode_payload(ctx: Context, payload: bytes) -> Value | StreamValue:
     version = version_of(payload)
     try:
         return decode_value(
-            data, ctx.spend, ctx.budget.spend_more_bytes, version, takes_wrapped=ctx.compat.redis_7_4
+            data, ctx.budget.spend, partial(touch_payload, ctx), version, takes_wrapped=ctx.compat.redis_7_4
         )
     except ForeignValue as error:
         raise ReplyError("ERR", f"Bad data format: respraft cannot store this {error}") from None
@@ -302,24 +304,24 @@ def encode_value(ctx: Context, key: bytes, record: Record, version: int) -> byte
             return encode_text(ctx.get_string(key) or b"")
         case kind if kind == LIST:
             elements = ctx.open(List, key)
-            ctx.spend(len(elements))
+            ctx.budget.spend(len(elements))
             return encode_list(elements.elements(), ctx.data.settings.list_max_listpack_size)
         case kind if kind == SET:
             members = ctx.open(Set, key)
-            ctx.spend(len(members))
+            ctx.budget.spend(len(members))
             return encode_set(list(members.members()), integers=members.encoding == b"intset")
         case kind if kind == HASH:
             fields = ctx.open(Hash, key)
-            ctx.spend(len(fields))
+            ctx.budget.spend(len(fields))
             if fields.first_expiry != NEVER and version >= REDIS_7_4:
-                ctx.spend(len(fields))
+                ctx.budget.spend(len(fields))
                 return b"".join(parts_with_ttls(ctx, fields, version))
             packed = fields.encoding != b"hashtable" and fields.first_expiry == NEVER
             return encode_hash(list(fields.items()), packed=packed)
         case kind if kind == STREAM:
             return encode_stream(reduce_stream(read_stream(ctx, key), version))
     ordered = ctx.open(SortedSet, key)
-    ctx.spend(len(ordered))
+    ctx.budget.spend(len(ordered))
     entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in ordered.entries()]
     return encode_sorted_set(entries, packed=ordered.encoding == b"listpack", shortest=ctx.compat.redis_7_4)
 
@@ -345,7 +347,7 @@ def _fill_with_ttls(ctx: Context, new_hash: Hash, value: Value) -> None:
             expiries[field] = expire_at
         if not ctx.has_passed(expire_at) or not unix_ms:
             fields[field] = content
-    ctx.spend(RESTORED_TTL_ELEMENTS * len(expiries))
+    ctx.budget.spend(RESTORED_TTL_ELEMENTS * len(expiries))
     new_hash.fill_with_ttls(fields, expiries)
 
 

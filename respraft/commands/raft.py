@@ -18,8 +18,8 @@ that remembers the highest token refuses every older holder.
     RAFT.IF lock 8812101632 DEL lock       ->  1, or an error if the lock has changed hands
 """
 
+from respraft.costs import ONCE_STEPS
 from respraft.engine.context import Context
-from respraft.engine.costs import ONCE_STEPS
 from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
 from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
@@ -44,7 +44,7 @@ from respraft.resp.replies import Reply
 )
 def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
-    ctx.budget.step(ONCE_STEPS)
+    ctx.budget.spend(ONCE_STEPS, as_steps=True)
     return run_once(ctx.keyspace.executed, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
 
 

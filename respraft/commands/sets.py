@@ -5,17 +5,19 @@ from itertools import islice
 from typing import Final
 
 from respraft.commands.keys import remove_all, scan_elements
+from respraft.costs import PACKED_PER_ELEMENT
 from respraft.engine.arguments import parse_from, parse_pop_count
 from respraft.engine.charges import spend_on_draws, spend_on_pops
 from respraft.engine.context import Context
-from respraft.engine.costs import PACKED_PER_ELEMENT
 from respraft.engine.definition import (
     ALL,
     DENY_OOM,
+    DRAWS,
     FAST,
     FIRST,
     FIRST_TWO,
     READONLY,
+    RETURNS_DATA,
     WRITE,
     Args,
     command,
@@ -39,7 +41,7 @@ _POPPED_PER_MOVED: Final = 5
 @command("SADD", arity=-3, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
 def sadd(ctx: Context, args: Args) -> int:
     """Add members; return how many of them are new."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     changed = ctx.open(Set, args[1])
     added = changed.add_all(args[2:])
     if added:
@@ -50,7 +52,7 @@ def sadd(ctx: Context, args: Args) -> int:
 @command("SREM", arity=-3, flags=WRITE | FAST, keys=FIRST, work=5, work_each=5)
 def srem(ctx: Context, args: Args) -> int:
     """Remove members; return how many of them were there."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     changed = ctx.open(Set, args[1])
     removed = remove_all(ctx, changed, args[2:])
     if removed:
@@ -85,7 +87,7 @@ def sismember(ctx: Context, args: Args) -> int:
 @command("SMISMEMBER", arity=-3, flags=READONLY | FAST, keys=FIRST)
 def smismember(ctx: Context, args: Args) -> list[int]:
     """Return 1 for each member that is there, 0 for each other one."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     return list(map(int, ctx.open(Set, args[1]).contains_each(args[2:])))
 
 
@@ -95,14 +97,14 @@ def scard(ctx: Context, args: Args) -> int:
     return len(ctx.open(Set, args[1]))
 
 
-@command("SMEMBERS", arity=2, flags=READONLY, keys=FIRST)
+@command("SMEMBERS", arity=2, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def smembers(ctx: Context, args: Args) -> Reply:
     """Return all members."""
     found = ctx.open(Set, args[1])
     if not found.collection:
-        ctx.spend(len(found) // PACKED_PER_ELEMENT)
+        ctx.budget.spend(len(found) // PACKED_PER_ELEMENT)
         return SetReply(list(found.members()))
-    ctx.budget.spend_bytes(found.size)
+    ctx.budget.touch(found.size)
     return read_all(
         ctx, args, found, len(found), lambda first, last: SetReply(found.members_between(first, last))
     )
@@ -115,7 +117,7 @@ def sscan(ctx: Context, args: Args) -> list[bytes | list[bytes]]:
     return [cursor, members]
 
 
-@command("SPOP", arity=-2, flags=WRITE | FAST, keys=FIRST, work=15)
+@command("SPOP", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=15)
 def spop(ctx: Context, args: Args) -> bytes | SetReply | None:
     """Remove a random member, or several; return them."""
     if len(args) > 3:
@@ -138,7 +140,7 @@ def spop(ctx: Context, args: Args) -> bytes | SetReply | None:
     return members[0] if members else None
 
 
-@command("SRANDMEMBER", arity=-2, flags=READONLY, keys=FIRST, work=4)
+@command("SRANDMEMBER", arity=-2, flags=READONLY | RETURNS_DATA | DRAWS, keys=FIRST, work=4)
 def srandmember(ctx: Context, args: Args) -> bytes | list[bytes] | None:
     """Return a random member, or several. With a negative count, they may repeat."""
     if len(args) > 3:
@@ -203,15 +205,15 @@ def sdiffstore(ctx: Context, args: Args) -> int:
 
 
 def _open_all(ctx: Context, keys: Sequence[bytes]) -> list[Set]:
-    ctx.spend(len(keys))
+    ctx.budget.spend(len(keys))
     return [ctx.open(Set, key) for key in keys]
 
 
 def _members(ctx: Context, found: Set) -> list[bytes]:
     """Return all members, and charge for them."""
-    ctx.spend(len(found) // (1 if found.collection else PACKED_PER_ELEMENT))
+    ctx.budget.spend(len(found) // (1 if found.collection else PACKED_PER_ELEMENT))
     if found.collection:
-        ctx.budget.spend_bytes(found.size)
+        ctx.budget.touch(found.size)
     return list(found.members())
 
 
@@ -238,8 +240,8 @@ def _intersection(ctx: Context, sets: list[Set], limit: int = 0) -> list[bytes]:
     at_once = max(limit, _LIMITED_AT_ONCE) if limit else len(smallest)
     common: list[bytes] = []
     while members := list(islice(candidates, at_once)):
-        ctx.spend(len(members))
-        ctx.budget.spend_bytes(sum(map(len, members)))
+        ctx.budget.spend(len(members))
+        ctx.budget.touch(sum(map(len, members)))
         for other in others:
             members = _filtered(ctx, members, other, wanted=True)
         common += members
@@ -263,7 +265,7 @@ def _difference(ctx: Context, sets: list[Set]) -> tuple[list[bytes], bytes]:
 
 def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -> list[bytes]:
     """Return the members that another set has, or those that it does not have."""
-    ctx.spend(len(members))
+    ctx.budget.spend(len(members))
     return [
         member for member, there in zip(members, other.contains_each(members), strict=True) if there == wanted
     ]
@@ -272,7 +274,7 @@ def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -
 def _store(ctx: Context, key: bytes, members: list[bytes], encoding: bytes, event: str) -> int:
     """Replace the value of a key with a set of these members; return their number."""
     replaced = ctx.delete(key)
-    ctx.spend(len(members))
+    ctx.budget.spend(len(members))
     if members:
         new = ctx.open(Set, key)
         new.fill(members, encoding)

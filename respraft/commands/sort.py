@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Final
 
+from respraft.costs import REPEATED_BYTES
 from respraft.engine.context import Context
-from respraft.engine.costs import REPEATED_BYTES
 from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
 from respraft.engine.numbers import parse_int64, parse_limit
@@ -48,10 +48,10 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     """Return the elements of a key in order, or store them as a list."""
     options = _parse(args)
     found = _sorted(ctx, args[1], options)
-    ctx.budget.reserve(len(found) * len(options.get) * REPEATED_BYTES)
+    ctx.budget.hold(len(found) * len(options.get) * REPEATED_BYTES, multiplied=True)
     ctx.budget.hold(len(found) * len(options.get) * REPEATED_BYTES)
     if options.get.count(_ELEMENT) > 1:
-        ctx.budget.reserve(sum(map(len, found)) * options.get.count(_ELEMENT))
+        ctx.budget.hold(sum(map(len, found)) * options.get.count(_ELEMENT), multiplied=True)
     columns = [_values(ctx, pattern, found) for pattern in options.get or [_ELEMENT]]
     values = list(chain.from_iterable(zip(*columns, strict=True)) if len(columns) > 1 else columns[0])
     if options.target is None:
@@ -107,9 +107,9 @@ def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:
     start = min(max(options.offset, 0), size)
     stop = size if options.count < 0 else min(start + options.count, size)
     if unsorted:
-        ctx.spend(stop)
+        ctx.budget.spend(stop)
         return list(islice(elements, start, stop))
-    ctx.spend(size)
+    ctx.budget.spend(size)
     items = list(elements)
     values = _values(ctx, options.by or _ELEMENT, items)
     if not options.alphabetical:
@@ -158,7 +158,7 @@ def _number(value: bytes | None) -> float:
 
 def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[bytes | None]:
     """Yield the value of the key, or of the field `key->field`, that a pattern names for each element."""
-    ctx.budget.step(len(elements))
+    ctx.budget.spend(len(elements), as_steps=True)
     if pattern == _ELEMENT:
         yield from elements
         return
@@ -168,7 +168,7 @@ def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[byt
         key_end, name = back, b""
     budget = ctx.budget
     for element in elements:
-        budget.touch(len(pattern) + len(element))
+        budget.touch(len(pattern) + len(element), briefly=True)
         if not star:
             yield None
             continue
@@ -176,13 +176,13 @@ def _values(ctx: Context, pattern: bytes, elements: list[bytes]) -> Iterator[byt
         budget.spend(1)
         stored = ctx.data.get(key)
         if stored is not None and stored[0] == STRING and not name:  # Neither a TTL nor a reference.
-            budget.spend_bytes(2 * len(stored))  # As below.
-            budget.reserve(len(stored))
+            budget.touch(2 * len(stored))  # As below.
+            budget.hold(len(stored), multiplied=True)
             ctx.lookups.found += 2
             yield stored[VALUE_AT:]
         elif (record := ctx.find(key)) is None or record.type != (HASH if name else STRING):
             yield None
         else:
             value = ctx.open(Hash, key).hold(name) if name else ctx.get_string(key)
-            budget.reserve(len(value or b""))
+            budget.hold(len(value or b""), multiplied=True)
             yield value

@@ -92,7 +92,7 @@ def _union(ctx: Context, operation: _Operation) -> list[bytes]:
     scores: dict[bytes, float] = {}
     counts = operation.counts
     for source, weight in sorted(operation.sources, key=_size):
-        ctx.spend(len(source))
+        ctx.budget.spend(len(source))
         for member, score in _scores(source):
             new = weight if counts else _number(weight * score)
             old = scores.get(member)
@@ -103,7 +103,7 @@ def _union(ctx: Context, operation: _Operation) -> list[bytes]:
 def _intersection(ctx: Context, operation: _Operation) -> list[bytes]:
     """Return the entries of the intersection."""
     (smallest, first_weight), *others = sorted(operation.sources, key=_size)
-    ctx.spend(len(smallest) * len(operation.sources))
+    ctx.budget.spend(len(smallest) * len(operation.sources))
     counts = operation.counts
     scores = {
         member: first_weight if counts else _number(first_weight * score)
@@ -122,7 +122,7 @@ def _intersection(ctx: Context, operation: _Operation) -> list[bytes]:
 def _difference(ctx: Context, operation: _Operation) -> list[bytes]:
     """Return the entries of the first source whose members are in no other one."""
     (first, _), *others = operation.sources
-    ctx.spend(len(first) * len(operation.sources))
+    ctx.budget.spend(len(first) * len(operation.sources))
     scores = dict(_scores(first))
     for source, _ in others:
         found = _scores_of(source, list(scores))

@@ -14,7 +14,16 @@ from respraft.commands.sorted_sets import store
 from respraft.engine.arguments import slice_of
 from respraft.engine.charges import spend_on_elements, spend_on_ranks
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
+from respraft.engine.definition import (
+    DENY_OOM,
+    FAST,
+    FIRST,
+    FIRST_TWO,
+    READONLY,
+    RETURNS_DATA,
+    WRITE,
+    command,
+)
 from respraft.engine.effects import SORTED_SET_EVENT
 from respraft.engine.numbers import parse_int64, parse_limit
 from respraft.engine.sliced_reads import SLICE_ELEMENTS, read_all
@@ -49,37 +58,37 @@ class _Range(NamedTuple):
     with_scores: bool
 
 
-@command("ZRANGE", arity=-4, flags=READONLY, keys=FIRST, work=3)
+@command("ZRANGE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=3)
 def zrange(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]."""
     return _reply(ctx, args, _parse_range(args[2:]))
 
 
-@command("ZREVRANGE", arity=-4, flags=READONLY, keys=FIRST, work=3)
+@command("ZREVRANGE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=3)
 def zrevrange(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGE key start stop [WITHSCORES]."""
     return _reply(ctx, args, _parse_range(args[2:], by=RANK, reverse=True))
 
 
-@command("ZRANGEBYSCORE", arity=-4, flags=READONLY, keys=FIRST, work=8)
+@command("ZRANGEBYSCORE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=8)
 def zrangebyscore(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=SCORE, reverse=False))
 
 
-@command("ZREVRANGEBYSCORE", arity=-4, flags=READONLY, keys=FIRST, work=8)
+@command("ZREVRANGEBYSCORE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=8)
 def zrevrangebyscore(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=SCORE, reverse=True))
 
 
-@command("ZRANGEBYLEX", arity=-4, flags=READONLY, keys=FIRST, work=14)
+@command("ZRANGEBYLEX", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=14)
 def zrangebylex(ctx: Context, args: list[bytes]) -> Reply:
     """ZRANGEBYLEX key min max [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=MEMBER, reverse=False))
 
 
-@command("ZREVRANGEBYLEX", arity=-4, flags=READONLY, keys=FIRST, work=14)
+@command("ZREVRANGEBYLEX", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=14)
 def zrevrangebylex(ctx: Context, args: list[bytes]) -> Reply:
     """ZREVRANGEBYLEX key max min [LIMIT offset count]."""
     return _reply(ctx, args, _parse_range(args[2:], by=MEMBER, reverse=True))
@@ -273,9 +282,9 @@ def _remove(ctx: Context, key: bytes, changed: SortedSet, start: int, stop: int,
         spend_on_ranks(ctx, changed, 3)
         changed.cut(start, stop, partial(_spend_on_removal, ctx))
     else:
-        ctx.spend(stop - start)
+        ctx.budget.spend(stop - start)
         spend_on_ranks(ctx, changed, 3)
-        ctx.budget.spend_more(2 * (stop - start))
+        ctx.budget.spend(2 * (stop - start), as_weight=True)
         for entry in list(islice(changed.entries_from(start), stop - start)):
             changed.remove_entry(entry)
     ctx.save(key, changed, SORTED_SET_EVENT, event)
@@ -283,8 +292,8 @@ def _remove(ctx: Context, key: bytes, changed: SortedSet, start: int, stop: int,
 
 
 def _spend_on_removal(ctx: Context, members: int) -> None:
-    ctx.spend(members)
-    ctx.budget.spend_more(2 * members)
+    ctx.budget.spend(members)
+    ctx.budget.spend(2 * members, as_weight=True)
 
 
 # Ranges by score.

@@ -17,11 +17,13 @@ from respraft.engine.definition import (
     ALL_BUT_LAST,
     BLOCKING,
     DENY_OOM,
+    DRAWS,
     FAST,
     FIRST,
     MOVABLE_KEYS,
     NO_SCRIPT,
     READONLY,
+    RETURNS_DATA,
     WRITE,
     Pushes,
     command,
@@ -124,7 +126,7 @@ def zscore(ctx: Context, args: list[bytes]) -> float | None:
 @command("ZMSCORE", arity=-3, flags=READONLY | FAST, keys=FIRST)
 def zmscore(ctx: Context, args: list[bytes]) -> list[float | None]:
     """ZMSCORE key member [member ...]."""
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     return ctx.open(SortedSet, args[1]).scores(args[2:])
 
 
@@ -157,23 +159,23 @@ def _rank(ctx: Context, args: list[bytes], *, reverse: bool) -> Reply:
     return [rank, found.score(args[2])] if with_score else rank
 
 
-@command("ZPOPMIN", arity=-2, flags=WRITE | FAST, keys=FIRST)
+@command("ZPOPMIN", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST)
 def zpopmin(ctx: Context, args: list[bytes]) -> list[bytes | float] | Pairs:
     """ZPOPMIN key [count]."""
     return _pop(ctx, args, lowest=True)
 
 
-@command("ZPOPMAX", arity=-2, flags=WRITE | FAST, keys=FIRST)
+@command("ZPOPMAX", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST)
 def zpopmax(ctx: Context, args: list[bytes]) -> list[bytes | float] | Pairs:
     """ZPOPMAX key [count]."""
     return _pop(ctx, args, lowest=False)
 
 
-@command("ZMPOP", arity=-4, flags=WRITE | MOVABLE_KEYS, more_keys=counted(1))
+@command("ZMPOP", arity=-4, flags=WRITE | MOVABLE_KEYS | RETURNS_DATA, more_keys=counted(1))
 def zmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[tuple[bytes, float]]] | NullArray:
     """ZMPOP numkeys key [key ...] MIN | MAX [COUNT count]."""
     keys, lowest, count = parse_pop_options(args, (b"MIN", b"MAX"))
-    ctx.spend(len(keys))
+    ctx.budget.spend(len(keys))
     for key in keys:
         changed = ctx.open(SortedSet, key)
         if not changed.empty:
@@ -208,7 +210,7 @@ def bzpopmax(ctx: Context, args: list[bytes]) -> list[bytes | float] | NullArray
 @command(
     "BZMPOP",
     arity=-5,
-    flags=WRITE | BLOCKING | MOVABLE_KEYS,
+    flags=WRITE | BLOCKING | MOVABLE_KEYS | RETURNS_DATA,
     more_keys=counted(2),
     waits=waits_for(SORTED_SET, 1),
 )
@@ -218,7 +220,7 @@ def bzmpop(ctx: Context, args: list[bytes]) -> list[bytes | list[tuple[bytes, fl
     return zmpop(ctx, args[1:])
 
 
-@command("ZRANDMEMBER", arity=-2, flags=READONLY, keys=FIRST, work=2)
+@command("ZRANDMEMBER", arity=-2, flags=READONLY | RETURNS_DATA | DRAWS, keys=FIRST, work=2)
 def zrandmember(ctx: Context, args: list[bytes]) -> bytes | list[bytes] | Pairs | None:
     """ZRANDMEMBER key [count [WITHSCORES]]."""
     if len(args) == 2:
@@ -316,7 +318,7 @@ def _pop(ctx: Context, args: list[bytes], *, lowest: bool) -> list[bytes | float
 def _pop_first(ctx: Context, args: list[bytes], *, lowest: bool) -> list[bytes | float] | NullArray:
     """Pop a member of the first sorted set that has one; return its key, the member and its score."""
     check_seconds(ctx, args[-1])
-    ctx.spend(len(args))
+    ctx.budget.spend(len(args))
     for key in args[1:-1]:
         changed = ctx.open(SortedSet, key)
         if not changed.empty:
@@ -329,7 +331,7 @@ def _take(
 ) -> list[tuple[bytes, float]]:
     """Pop members with their scores, and store what is left."""
     count = min(count, len(changed))
-    ctx.spend(count)
+    ctx.budget.spend(count)
     spend_on_ranks(ctx, changed, 4)
     spend_on_pops(ctx, changed, count)
     popped = changed.pop(count, lowest=lowest, bulk=ctx.compat.changes_in_bulk)

@@ -5,6 +5,7 @@ from typing import Final
 from respraft.commands.stream_ids import parse_id
 from respraft.commands.stream_references import KEEPREF, POLICIES, References
 from respraft.commands.streams import find_stream, parse_positive
+from respraft.costs import DELETION_ELEMENTS
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
 from respraft.engine.definition import FAST, FIRST, WRITE, Args, command
@@ -16,9 +17,6 @@ _ABSENT: Final = -1
 _DELETED: Final = 1
 _REFERENCED: Final = 2
 """The replies for an id."""
-
-_DELETION_ELEMENTS: Final = 8
-"""The work of deleting an entry, besides finding its node."""
 
 
 @command("XDELEX", arity=-5, flags=WRITE | FAST, keys=FIRST, level=3, work=6)
@@ -64,14 +62,14 @@ def _delete(ctx: Context, stream: Stream, references: References, entry_id: byte
     """Delete an entry if the policy allows it; return the reply for its id."""
     if not references.let_go(entry_id):
         return _REFERENCED
-    ctx.spend(_DELETION_ELEMENTS)
+    ctx.budget.spend(DELETION_ELEMENTS)
     spend_on_nodes(ctx, stream, 2)
     return _DELETED if stream.delete([entry_id], passes_empty=True) else _ABSENT
 
 
 def _parse_options(ctx: Context, args: Args, at: int) -> tuple[bytes, list[bytes]]:
     """Read the policy and `IDS numids id [id ...]`, in any order. Return the ids as they are."""
-    ctx.spend(len(args) - at)
+    ctx.budget.spend(len(args) - at)
     policy = b""
     texts: list[bytes] = []
     while at < len(args):

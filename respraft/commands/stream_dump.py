@@ -1,8 +1,8 @@
 """Streams for DUMP and RESTORE: a stream with its groups as one value, and back."""
 
 from respraft.commands.stream_producers import time_of
+from respraft.costs import IID_ELEMENTS, STREAM_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.context import Context
-from respraft.engine.costs import IID_ELEMENTS, STREAM_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.keyspace.stream_groups import NOBODY, Group
 from respraft.keyspace.streams import Stream
 from respraft.rdb.streams import (
@@ -19,8 +19,8 @@ from respraft.rdb.streams import (
 def read_stream(ctx: Context, key: bytes) -> StreamValue:
     """Return everything that a stream has."""
     stream = ctx.open(Stream, key)
-    ctx.spend(stream.length)
-    ctx.budget.spend_more(STREAM_ELEMENTS + stream.length)
+    ctx.budget.spend(stream.length)
+    ctx.budget.spend(STREAM_ELEMENTS + stream.length, as_weight=True)
     return describe_stream(ctx, stream, [StreamNode(*run) for run in stream.runs()])
 
 
@@ -54,7 +54,7 @@ def create_stream(ctx: Context, key: bytes, value: StreamValue) -> None:
 
 
 def _read_group(ctx: Context, group: Group) -> GroupValue:
-    ctx.spend(group.pending + group.consumers)
+    ctx.budget.spend(group.pending + group.consumers)
     consumers = group.all_consumers()
     names = {consumer.number: consumer.name for consumer in consumers}
     unix_ms = ctx.unix_time.from_log
@@ -82,7 +82,7 @@ def _create_group(ctx: Context, stream: Stream, value: GroupValue) -> None:
     for entry in value.pending:
         group.assign(entry.id, consumers[entry.consumer], log_ms(entry.delivered_ms), entry.deliveries)
     if value.released:
-        ctx.spend(TIME_INDEX_ELEMENTS * (len(value.pending) + len(value.released)))
+        ctx.budget.spend(TIME_INDEX_ELEMENTS * (len(value.pending) + len(value.released)))
     for released in value.released:
         group.release(released.id, released.deliveries)
     group.save()
@@ -92,7 +92,7 @@ def _read_producers(ctx: Context, stream: Stream) -> ProducersValue:
     producers = stream.producers()
     if producers is None:
         return NO_PRODUCERS
-    ctx.spend(producers.iids)
+    ctx.budget.spend(producers.iids)
     iids = tuple(producers.records(ctx.now_ms))
     return ProducersValue(
         producers.duration_s, producers.size_max, iids, producers.added, producers.duplicates
@@ -106,7 +106,7 @@ def _create_producers(ctx: Context, stream: Stream, value: ProducersValue) -> No
     for producer, iid, entry_id in value.iids:
         time_ms = time_of(ctx, entry_id)
         if time_ms > ctx.now_ms - 1000 * value.duration_s:
-            ctx.spend(IID_ELEMENTS)
+            ctx.budget.spend(IID_ELEMENTS)
             producers.remember(producer, iid, entry_id, time_ms, ctx.now_ms)
     producers.added, producers.duplicates = value.added, value.duplicates
     producers.save()

@@ -5,15 +5,16 @@ from typing import Any, Final, NamedTuple
 from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, parse_id, parse_start
 from respraft.commands.stream_reads import active_consumer, save_deliveries, seen_consumer
 from respraft.commands.streams import entry_reply, find_stream, parse_positive
+from respraft.costs import PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.charges import charged_help, spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
-from respraft.engine.costs import PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.definition import (
     DENY_OOM,
     FAST,
     FIRST,
     LOADING,
     READONLY,
+    RETURNS_DATA,
     SECOND,
     STALE,
     WRITE,
@@ -95,7 +96,7 @@ def xgroup_destroy(ctx: Context, args: Args) -> int:
         return 0
     in_bulk = ctx.compat.drops_pending_in_bulk
     if not in_bulk:  # Otherwise its steps count.
-        ctx.spend(group.pending * _work_of_removal(group) + group.consumers)
+        ctx.budget.spend(group.pending * _work_of_removal(group) + group.consumers)
     group.delete(in_bulk=in_bulk)
     ctx.notify(STREAM_EVENT, "xgroup-destroy", args[2])
     return 1
@@ -121,7 +122,7 @@ def xgroup_delconsumer(ctx: Context, args: Args) -> int:
         return 0
     in_bulk = ctx.compat.drops_pending_in_bulk
     if not in_bulk or consumer.pending < group.pending:
-        ctx.spend(consumer.pending * _work_of_removal(group))
+        ctx.budget.spend(consumer.pending * _work_of_removal(group))
     group.delete_consumer(consumer, in_bulk=in_bulk)
     group.save()
     ctx.notify(STREAM_EVENT, "xgroup-delconsumer", args[2])
@@ -141,7 +142,7 @@ def xack(ctx: Context, args: Args) -> int:
     group = None if stream is None else stream.group(args[2])
     if group is None:
         return 0
-    ctx.spend((len(args) - 3) * _work_of_removal(group))
+    ctx.budget.spend((len(args) - 3) * _work_of_removal(group))
     acknowledged = sum(map(group.acknowledge, list(map(parse_id, args[3:]))))
     if acknowledged:
         group.save()
@@ -155,7 +156,7 @@ def xnack(ctx: Context, args: Args) -> int:
     mode = args[3].upper()
     if mode not in (b"SILENT", b"FAIL", b"FATAL"):
         raise ReplyError("ERR", "mode must be SILENT, FAIL, or FATAL")
-    ctx.spend(len(args) - 4)
+    ctx.budget.spend(len(args) - 4)
     ids, given, forces = _parse_nack_options(args)
     released = 0
     for entry_id in ids:
@@ -163,7 +164,7 @@ def xnack(ctx: Context, args: Args) -> int:
         if pending is None:
             if not forces:
                 continue
-            ctx.spend(PENDING_ELEMENTS)
+            ctx.budget.spend(PENDING_ELEMENTS)
             spend_on_nodes(ctx, stream, 1)
             if stream.get(entry_id) is None:
                 continue
@@ -180,7 +181,7 @@ def xnack(ctx: Context, args: Args) -> int:
     return released
 
 
-@command("XPENDING", arity=-3, flags=READONLY, keys=FIRST, work=26)
+@command("XPENDING", arity=-3, flags=READONLY | RETURNS_DATA, keys=FIRST, work=26)
 def xpending(ctx: Context, args: Args) -> list[Any]:
     """Return how much is pending in a group; with a range, return the entries that are pending."""
     wanted = _parse_pending_options(args)
@@ -196,23 +197,23 @@ def xpending(ctx: Context, args: Args) -> list[Any]:
     if not wanted.most:
         return found
     for pending in group.pending_entries(wanted.start, wanted.end, consumer=consumer):
-        ctx.spend(1)
+        ctx.budget.spend(1)
         if _is_idle(ctx, pending, wanted.idle_ms):
             idle_ms = -1 if pending.consumer == NOBODY else max(0, ctx.now_ms - pending.delivered_ms)
             found.append([format_id(pending.id), group.owner_of(pending), idle_ms, pending.deliveries])
             if len(found) == wanted.most:
                 break
-    ctx.budget.spend_more(len(found))
+    ctx.budget.spend(len(found), as_weight=True)
     return found
 
 
-@command("XCLAIM", arity=-6, flags=WRITE | FAST, keys=FIRST, work=20, work_each=20)
+@command("XCLAIM", arity=-6, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=20, work_each=20)
 def xclaim(ctx: Context, args: Args) -> list[Any]:
     """Transfer pending entries to another consumer; return them."""
     stream, group = _claimed_group(ctx, args)
     idle_ms_min = _parse_number(args[4], "Invalid min-idle-time argument for XCLAIM")
     ids, claim = _parse_claim(ctx, args)
-    ctx.spend(len(ids))
+    ctx.budget.spend(len(ids))
     spend_on_nodes(ctx, stream, 1 + len(ids))
     group.last_id = max(group.last_id, claim.last_id)
     if ctx.compat.redis_7_4:
@@ -234,7 +235,7 @@ def xclaim(ctx: Context, args: Args) -> list[Any]:
     return claimed
 
 
-@command("XAUTOCLAIM", arity=-6, flags=WRITE | FAST, keys=FIRST, work=12)
+@command("XAUTOCLAIM", arity=-6, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=12)
 def xautoclaim(ctx: Context, args: Args) -> list[Any]:
     """Claim idle pending entries; return the next cursor, the entries, and the ids of deleted entries."""
     idle_ms_min = _parse_number(args[4], "Invalid min-idle-time argument for XAUTOCLAIM")
@@ -247,8 +248,8 @@ def xautoclaim(ctx: Context, args: Args) -> list[Any]:
         if len(found) == count or looked_at == count * _LOOKED_AT:
             cursor = pending.id
             break
-        ctx.spend(1)
-        ctx.budget.spend_more(PENDING_ELEMENTS)
+        ctx.budget.spend(1)
+        ctx.budget.spend(PENDING_ELEMENTS, as_weight=True)
         fields = stream.get(pending.id)
         if fields is None or _is_idle(ctx, pending, idle_ms_min):
             if fields is not None and only_ids:
@@ -314,7 +315,7 @@ def _claim(
     group.assign(entry_id, consumer, claim.delivered_ms, deliveries)
     if claim.only_ids:
         return format_id(entry_id)
-    ctx.budget.spend_bytes(sum(map(len, fields)))
+    ctx.budget.touch(sum(map(len, fields)))
     return entry_reply((entry_id, fields))
 
 
@@ -336,7 +337,7 @@ def _summary(ctx: Context, group: Group) -> list[Any]:
     """Return how many entries are pending, the first and the last one, and how many each consumer has."""
     if not group.pending:
         return [0, None, None, NULL_ARRAY]
-    ctx.spend(group.consumers)
+    ctx.budget.spend(group.consumers)
     first = next(group.pending_entries())
     last = next(group.pending_entries(reverse=True))
     consumers = [

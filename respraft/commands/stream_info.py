@@ -7,10 +7,10 @@ from typing import Any, Final
 from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
+from respraft.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
 from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
-from respraft.engine.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
-from respraft.engine.definition import LOADING, READONLY, SECOND, STALE, Args, Kind, command
+from respraft.engine.definition import LOADING, READONLY, RETURNS_DATA, SECOND, STALE, Args, Kind, command
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
@@ -31,7 +31,7 @@ _LISTED: Final = 10
 """How many entries XINFO STREAM FULL lists without COUNT."""
 
 
-@command("XINFO|STREAM", arity=-3, flags=READONLY, keys=SECOND, work=18)
+@command("XINFO|STREAM", arity=-3, flags=READONLY | RETURNS_DATA, keys=SECOND, work=18)
 def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
     """Describe a stream. FULL adds entries, groups and consumers."""
     stream = _existing_stream(ctx, args[2])
@@ -65,12 +65,12 @@ def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
     return reply
 
 
-@command("XINFO|GROUPS", arity=3, flags=READONLY, keys=SECOND, work=6)
+@command("XINFO|GROUPS", arity=3, flags=READONLY | RETURNS_DATA, keys=SECOND, work=6)
 def xinfo_groups(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     """Return the groups of a stream."""
     stream = _existing_stream(ctx, args[2])
     groups = stream.groups()
-    ctx.spend(len(groups))
+    ctx.budget.spend(len(groups))
     return [
         {
             b"name": group.name,
@@ -84,13 +84,13 @@ def xinfo_groups(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     ]
 
 
-@command("XINFO|CONSUMERS", arity=4, flags=READONLY, keys=SECOND, work=6)
+@command("XINFO|CONSUMERS", arity=4, flags=READONLY | RETURNS_DATA, keys=SECOND, work=6)
 def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     """Return the consumers of a group."""
     group = _existing_stream(ctx, args[2]).group(args[3])
     if group is None:
         raise no_such_group(args[2], args[3])
-    ctx.spend(group.consumers)
+    ctx.budget.spend(group.consumers)
     return [
         {
             b"name": consumer.name,
@@ -118,7 +118,7 @@ def _existing_stream(ctx: Context, key: bytes) -> Stream:
 def _describe_producers(ctx: Context, producers: Producers) -> dict[bytes, int]:
     expired: Counter[bytes] = Counter()
     for producer in producers.expired(ctx.now_ms):
-        ctx.spend(3)
+        ctx.budget.spend(3)
         expired[producer] += 1
     tracked, iids = producers.count_without(expired)
     return {
@@ -141,20 +141,20 @@ def _entries_read(group: Group) -> int | None:
 
 def _full_group(ctx: Context, stream: Stream, group: Group, count: int) -> dict[bytes, Any]:
     """Return a group with its consumers, and the first `count` pending entries of each; 0: all entries."""
-    ctx.spend(group.consumers)
-    ctx.budget.spend_more(INFO_GROUP_ELEMENTS)
+    ctx.budget.spend(group.consumers)
+    ctx.budget.spend(INFO_GROUP_ELEMENTS, as_weight=True)
     pending, unix_ms = [], ctx.unix_time.from_log
     for entry in islice(group.pending_entries(), count or None):
-        ctx.spend(1)
-        ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
+        ctx.budget.spend(1)
+        ctx.budget.spend(INFO_PENDING_ELEMENTS, as_weight=True)
         name = group.owner_of(entry)
         pending.append([format_id(entry.id), name, unix_ms(entry.delivered_ms), entry.deliveries])
     consumers = []
     for consumer in group.all_consumers():
         own = []
         for entry in islice(group.pending_entries(consumer=consumer), count or None):
-            ctx.spend(1)
-            ctx.budget.spend_more(INFO_PENDING_ELEMENTS)
+            ctx.budget.spend(1)
+            ctx.budget.spend(INFO_PENDING_ELEMENTS, as_weight=True)
             own.append([format_id(entry.id), unix_ms(entry.delivered_ms), entry.deliveries])
         consumers.append(
             {

@@ -4,9 +4,9 @@ from typing import Final
 
 from respraft.commands.stream_ids import MILLISECONDS_BYTES, parse_id
 from respraft.commands.streams import find_stream
+from respraft.costs import FORGOTTEN_IID_ELEMENTS, IID_ELEMENTS
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.costs import FORGOTTEN_IID_ELEMENTS, IID_ELEMENTS
 from respraft.engine.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.stream_producers import Producers
@@ -31,7 +31,7 @@ def xcfgset(ctx: Context, args: Args) -> SimpleString:
     producers = _open_producers(ctx, args[1], stream)
     settings = given.get(_DURATION, producers.duration_s), given.get(_SIZE, producers.size_max)
     if settings != (producers.duration_s, producers.size_max):
-        ctx.spend(FORGOTTEN_IID_ELEMENTS * producers.iids)
+        ctx.budget.spend(FORGOTTEN_IID_ELEMENTS * producers.iids)
         producers.configure(*settings)
     producers.save()
     return OK
@@ -50,7 +50,7 @@ def xidmprecord(ctx: Context, args: Args) -> SimpleString:
     producers = _open_producers(ctx, key, stream)
     known = producers.find(producer, iid, ctx.now_ms)
     if known is None:
-        ctx.spend(IID_ELEMENTS)
+        ctx.budget.spend(IID_ELEMENTS)
         producers.remember(producer, iid, entry_id, time_of(ctx, entry_id), ctx.now_ms)
         producers.save()
     elif known != entry_id:

@@ -8,11 +8,11 @@ from typing import Any, Final, NamedTuple
 from respraft.commands.stream_ids import format_id, parse_id, previous_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.compat import CURRENT, Compat
+from respraft.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.blocking import Waits, check_timeout
 from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
-from respraft.engine.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
-from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, WRITE, Args, command
+from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, RETURNS_DATA, WRITE, Args, command
 from respraft.engine.effects import PENDING_CHANGED, STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
@@ -112,7 +112,7 @@ def _idle_of(args: Args) -> int | None:
 @command(
     "XREAD",
     arity=-4,
-    flags=READONLY | BLOCKING | MOVABLE_KEYS,
+    flags=READONLY | BLOCKING | MOVABLE_KEYS | RETURNS_DATA,
     more_keys=read_keys,
     waits=Waits(
         _block_timeout, STREAM, _read_count, _for_keys, after=_id_after, earlier_timeout=_earlier_timeout
@@ -157,7 +157,7 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
 @command(
     "XREADGROUP",
     arity=-7,
-    flags=WRITE | BLOCKING | MOVABLE_KEYS,
+    flags=WRITE | BLOCKING | MOVABLE_KEYS | RETURNS_DATA,
     more_keys=read_keys,
     waits=Waits(
         _block_timeout,
@@ -172,7 +172,7 @@ def xread(ctx: Context, args: Args) -> PairMap | NullArray:
 )
 def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
     """Deliver new entries to a consumer of a group, or return those that are pending for it."""
-    ctx.spend(GROUP_ELEMENTS)
+    ctx.budget.spend(GROUP_ELEMENTS)
     options = _parse_options(args, in_group=True, compat=ctx.compat)
     check_timeout(ctx, options.block_ms)
     starts = [
@@ -188,7 +188,7 @@ def xreadgroup(ctx: Context, args: Args) -> PairMap | NullArray:
             entries = read(ctx, key, stream, group, options)
             if not entries:
                 if ctx.compat.redis_7_4:
-                    ctx.spend(PENDING_ELEMENTS)
+                    ctx.budget.spend(PENDING_ELEMENTS)
                     seen_consumer(ctx, key, group, options.consumer)
                     group.save()
                 continue
@@ -229,7 +229,7 @@ def save_deliveries(ctx: Context, key: bytes, group: Group, count: int) -> None:
     """
     group.save()
     if count and group.has_time_index:
-        ctx.spend(2 * TIME_INDEX_ELEMENTS * count)
+        ctx.budget.spend(2 * TIME_INDEX_ELEMENTS * count)
         ctx.notify(PENDING_CHANGED, "", key)
 
 
@@ -265,7 +265,7 @@ def _idle_entries(
     idle: list[tuple[Pending, list[bytes]]] = []
     deleted: list[Pending] = []
     for pending in group.by_time():
-        ctx.spend(1 + PENDING_ELEMENTS)
+        ctx.budget.spend(1 + PENDING_ELEMENTS)
         if ctx.now_ms - idle_since(pending.delivered_ms, ctx.unix_time) < idle_ms:
             break
         spend_on_nodes(ctx, stream, 1)
@@ -304,14 +304,14 @@ def _pending(
     """
     found: list[Any] = []
     most = min(count, consumer.pending) if count else consumer.pending
-    ctx.spend(most)
-    ctx.budget.spend_more(most * PENDING_ELEMENTS)
+    ctx.budget.spend(most)
+    ctx.budget.spend(most * PENDING_ELEMENTS, as_weight=True)
     for pending in list(islice(group.pending_entries(start, consumer=consumer), count or None)):
         fields = stream.get(pending.id)
         if fields is None:
             found.append([format_id(pending.id), NULL_ARRAY])
         else:
-            ctx.budget.spend_bytes(sum(map(len, fields)))
+            ctx.budget.touch(sum(map(len, fields)))
             is_highest = pending.deliveries >= INT64_MAX and ctx.compat.stream_options
             group.assign(
                 pending.id, consumer, ctx.now_ms, INT64_MAX if is_highest else pending.deliveries + 1

@@ -2,8 +2,8 @@
 
 from typing import Final
 
+from respraft.costs import REFERENCE_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.context import Context
-from respraft.engine.costs import REFERENCE_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import HIGHEST_ID, Stream
 
@@ -28,7 +28,7 @@ class References:
         self._policy = policy
         self._groups = {} if policy == KEEPREF else {group.name: group for group in stream.groups()}
         self._changed: dict[Group, None] = {}
-        ctx.spend(REFERENCE_ELEMENTS * len(self._groups))
+        ctx.budget.spend(REFERENCE_ELEMENTS * len(self._groups))
         read = [group.last_id for group in self._groups.values()] if policy == ACKED else []
         self.highest_id = min(read, default=HIGHEST_ID)
         """No entry with a higher id may go."""
@@ -41,14 +41,14 @@ class References:
         """Acknowledge an entry; tell whether it was pending."""
         if not group.acknowledge(entry_id):
             return False
-        self._ctx.spend(REFERENCE_ELEMENTS + TIME_INDEX_ELEMENTS * group.has_time_index)
+        self._ctx.budget.spend(REFERENCE_ELEMENTS + TIME_INDEX_ELEMENTS * group.has_time_index)
         self._changed[group] = None
         return True
 
     def let_go(self, entry_id: bytes) -> bool:
         """Tell whether an entry may be deleted. DELREF acknowledges it in all groups."""
         groups = self._groups.values()
-        self._ctx.spend(1 + len(groups))
+        self._ctx.budget.spend(1 + len(groups))
         if self._policy == ACKED:
             return entry_id <= self.highest_id and all(group.find(entry_id) is None for group in groups)
         for group in groups:

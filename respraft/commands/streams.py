@@ -22,10 +22,20 @@ from respraft.commands.stream_ids import (
     previous_id,
 )
 from respraft.commands.stream_references import KEEPREF, POLICIES, References
+from respraft.costs import IID_ELEMENTS
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.costs import IID_ELEMENTS
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, WRITE, Args, Pushes, command
+from respraft.engine.definition import (
+    DENY_OOM,
+    FAST,
+    FIRST,
+    READONLY,
+    RETURNS_DATA,
+    WRITE,
+    Args,
+    Pushes,
+    command,
+)
 from respraft.engine.effects import STREAM_EVENT
 from respraft.engine.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.byte_strings import total_length
@@ -99,12 +109,12 @@ def take_entries(
     found: list[tuple[bytes, list[bytes]]] = []
     for entry in entries:
         fields = entry[1]
-        ctx.spend(len(fields) // 2)
-        ctx.budget.spend_bytes(sum(map(len, fields)))
+        ctx.budget.spend(len(fields) // 2)
+        ctx.budget.touch(sum(map(len, fields)))
         found.append(entry)
         if len(found) == count:
             break
-    ctx.budget.spend_more(len(found))
+    ctx.budget.spend(len(found), as_weight=True)
     return found
 
 
@@ -183,7 +193,7 @@ def xdel(ctx: Context, args: Args) -> int:
     stream = find_stream(ctx, args[1])
     if stream is None:
         return 0
-    ctx.spend(len(args) - 2)
+    ctx.budget.spend(len(args) - 2)
     spend_on_nodes(ctx, stream, 2 * (len(args) - 2))
     deleted = stream.delete(list(map(parse_id, args[2:])), passes_empty=ctx.compat.passes_empty_nodes)
     if deleted:
@@ -197,13 +207,13 @@ def xlen(ctx: Context, args: Args) -> int:
     return ctx.open(Stream, args[1]).length
 
 
-@command("XRANGE", arity=-4, flags=READONLY, keys=FIRST, work=10)
+@command("XRANGE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=10)
 def xrange(ctx: Context, args: Args) -> list[list[bytes | list[bytes]]] | NullArray:
     """Return the entries from one id to another one."""
     return _range(ctx, args, args[2], args[3], reverse=False)
 
 
-@command("XREVRANGE", arity=-4, flags=READONLY, keys=FIRST, work=10)
+@command("XREVRANGE", arity=-4, flags=READONLY | RETURNS_DATA, keys=FIRST, work=10)
 def xrevrange(ctx: Context, args: Args) -> list[list[bytes | list[bytes]]] | NullArray:
     """Return the entries between two ids, the last one first."""
     return _range(ctx, args, args[3], args[2], reverse=True)
@@ -265,7 +275,7 @@ def _idempotent_id(
     ctx: Context, stream: Stream, options: _Options, fields: list[bytes]
 ) -> tuple[bytes, bool]:
     """Return the id for XADD with IDMP or IDMPAUTO, and whether an earlier call has added that entry."""
-    ctx.spend(IID_ELEMENTS + (0 if options.iid else len(fields) // 2))
+    ctx.budget.spend(IID_ELEMENTS + (0 if options.iid else len(fields) // 2))
     iid = options.iid or iid_of(fields)
     producers = stream.open_producers()
     known = producers.find(options.producer, iid, ctx.now_ms)
@@ -287,7 +297,7 @@ def _trim(ctx: Context, stream: Stream, options: _Options) -> int:
     if options.policy != KEEPREF:
         return _trim_by_policy(ctx, stream, trimming, options.policy, most)
     return stream.trim(
-        ctx.spend,
+        ctx.budget.spend,
         length=trimming.length,
         first=trimming.first,
         approximate=trimming.approximate,
@@ -308,7 +318,9 @@ def _trim_by_policy(ctx: Context, stream: Stream, trimming: _Trimming, policy: b
     high = references.highest_id
     if length is None:
         high = min(high, previous_id(trimming.first))
-    removed = stream.trim_chosen(ctx.spend, references.let_go, length=length or 0, high=high, most=most)
+    removed = stream.trim_chosen(
+        ctx.budget.spend, references.let_go, length=length or 0, high=high, most=most
+    )
     references.save()
     return removed
 

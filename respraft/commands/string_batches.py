@@ -51,7 +51,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
             else:
                 missing += 1
                 replies.append(None)
-            if not context.budget.charge_batched_read(0 if stored is None else len(stored)):
+            if not context.budget.shared.charge_batched_read(0 if stored is None else len(stored)):
                 return missing
     return missing
 

@@ -81,7 +81,7 @@ def _digest(ctx: Context, key: bytes) -> bytes:
     length = ctx.string_length(key)
     state, done = xxh3_64(), 0
     for offset, part in chain(ctx.string_parts(key, 0, length), [(length, b"")]):
-        ctx.budget.spend_bytes(offset - done)
+        ctx.budget.touch(offset - done)
         for start in range(done, offset, len(_ZEROS)):  # Runs of zero bytes are not stored.
             state.update(_ZEROS[: offset - start])
         state.update(part)

@@ -17,10 +17,10 @@ from respraft.commands.string_batches import (
     setex_many,
 )
 from respraft.commands.string_conditions import meets
+from respraft.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
 from respraft.engine.arguments import parse_from
 from respraft.engine.charges import spend_on_digits
 from respraft.engine.context import Context
-from respraft.engine.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
 from respraft.engine.definition import (
     ALL,
     DENY_OOM,
@@ -29,6 +29,7 @@ from respraft.engine.definition import (
     FIRST,
     FIRST_TWO,
     READONLY,
+    RETURNS_DATA,
     WRITE,
     Args,
     command,
@@ -55,7 +56,7 @@ LCS_BITS: Final = 1024
 """LCS is charged one element for comparing one byte with this many bytes."""
 
 
-@command("GET", arity=2, flags=READONLY | FAST, keys=FIRST, batch=get_many)
+@command("GET", arity=2, flags=READONLY | FAST | RETURNS_DATA, keys=FIRST, batch=get_many)
 def get(ctx: Context, args: Args) -> bytes | None:
     """Return a string."""
     return ctx.get_string(args[1])
@@ -117,7 +118,7 @@ def _set(ctx: Context, key: bytes, value: bytes, expire_at: int = NO_EXPIRE_TIME
             ctx.notify(EXPIRED_EVENT, "expired", key)
 
 
-@command("GETSET", arity=3, flags=WRITE | DENY_OOM | FAST, keys=FIRST)
+@command("GETSET", arity=3, flags=WRITE | DENY_OOM | FAST | RETURNS_DATA, keys=FIRST)
 def getset(ctx: Context, args: Args) -> bytes | None:
     """Set a string; return the old one."""
     old = ctx.get_string(args[1])
@@ -125,7 +126,7 @@ def getset(ctx: Context, args: Args) -> bytes | None:
     return old
 
 
-@command("GETDEL", arity=2, flags=WRITE | FAST, keys=FIRST, work=1)
+@command("GETDEL", arity=2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=1)
 def getdel(ctx: Context, args: Args) -> bytes | None:
     """Return a string, and delete it."""
     old = ctx.get_string(args[1])
@@ -135,7 +136,7 @@ def getdel(ctx: Context, args: Args) -> bytes | None:
     return old
 
 
-@command("GETEX", arity=-2, flags=WRITE | FAST, keys=FIRST, work=2)
+@command("GETEX", arity=-2, flags=WRITE | FAST | RETURNS_DATA, keys=FIRST, work=2)
 def getex(ctx: Context, args: Args) -> bytes | None:
     """Return a string, and change its TTL."""
     options = parse_options(args, 2, (b"PERSIST",))
@@ -150,10 +151,10 @@ def getex(ctx: Context, args: Args) -> bytes | None:
     return value
 
 
-@command("MGET", arity=-2, flags=READONLY | FAST, keys=ALL)
+@command("MGET", arity=-2, flags=READONLY | FAST | RETURNS_DATA, keys=ALL)
 def mget(ctx: Context, args: Args) -> list[bytes | None]:
     """Return many strings. Keys of other types count as missing."""
-    ctx.spend(len(args) - 1)
+    ctx.budget.spend(len(args) - 1)
     return [_string_or_none(ctx, key) for key in args[1:]]
 
 
@@ -195,7 +196,7 @@ def msetex(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", "wrong number of key-value pairs")
     options = parse_options(args, end, (b"NX", b"XX", b"KEEPTTL"))
     expire_at = options.expire_at(ctx, "msetex") if options.unit is not None else NO_EXPIRE_TIME
-    ctx.spend(2 * count)
+    ctx.budget.spend(2 * count)
     keys, flags = args[2:end:2], options.flags
     if (b"NX" in flags and any(map(ctx.exists, keys))) or (b"XX" in flags and not all(map(ctx.exists, keys))):
         return 0
@@ -215,7 +216,7 @@ def msetex(ctx: Context, args: Args) -> int:
 def _check_pairs(ctx: Context, args: Args, command: str) -> None:
     if len(args) % 2 == 0:
         raise wrong_arity(command)
-    ctx.spend(len(args) // 2)
+    ctx.budget.spend(len(args) // 2)
 
 
 def _set_pairs(ctx: Context, args: Args) -> None:
@@ -228,7 +229,7 @@ def append(ctx: Context, args: Args) -> int:
     """Append to a string; return its length."""
     key, addition = args[1], args[2]
     if addition:
-        ctx.spend(CHANGE_ELEMENTS)
+        ctx.budget.spend(CHANGE_ELEMENTS)
         length = ctx.write_string(key, None, addition, STRING_BYTES_MAX)
     else:
         length = ctx.string_length(key)
@@ -247,8 +248,8 @@ def strlen(ctx: Context, args: Args) -> int:
     return ctx.string_length(args[1])
 
 
-@command("GETRANGE", arity=4, flags=READONLY, keys=FIRST)
-@command("SUBSTR", arity=4, flags=READONLY, keys=FIRST)
+@command("GETRANGE", arity=4, flags=READONLY | RETURNS_DATA, keys=FIRST)
+@command("SUBSTR", arity=4, flags=READONLY | RETURNS_DATA, keys=FIRST)
 def getrange(ctx: Context, args: Args) -> bytes:
     """Return a part of a string. Start and end are inclusive. Negative ones count from the end."""
     start, end = parse_int64(args[2]), parse_int64(args[3])
@@ -271,7 +272,7 @@ def setrange(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", "offset is out of range")
     if not part:
         return ctx.string_length(key)
-    ctx.spend(CHANGE_ELEMENTS)
+    ctx.budget.spend(CHANGE_ELEMENTS)
     length = ctx.write_string(key, offset, part, STRING_BYTES_MAX)
     ctx.notify(STRING_EVENT, "setrange", key)
     return length
@@ -307,7 +308,7 @@ def decrby(ctx: Context, args: Args) -> int:
 @command("INCRBYFLOAT", arity=3, flags=WRITE | DENY_OOM | FAST, keys=FIRST, work=9)
 def incrbyfloat(ctx: Context, args: Args) -> bytes:
     """Add to a number with a fraction; return the sum."""
-    ctx.spend(FLOAT_ELEMENTS)
+    ctx.budget.spend(FLOAT_ELEMENTS)
     stored = ctx.get_string(args[1])
     spend_on_digits(ctx, stored)
     spend_on_digits(ctx, args[2])
@@ -321,7 +322,7 @@ def incrbyfloat(ctx: Context, args: Args) -> bytes:
     return text
 
 
-@command("LCS", arity=-3, flags=READONLY, keys=FIRST_TWO)
+@command("LCS", arity=-3, flags=READONLY | RETURNS_DATA, keys=FIRST_TWO)
 def lcs(ctx: Context, args: Args) -> Reply:
     """Return the longest common subsequence of two strings: its bytes, its length, or where it is."""
     first, second = _lcs_string(ctx, args[1]), _lcs_string(ctx, args[2])
@@ -374,9 +375,9 @@ def _lcs_rows(ctx: Context, first: bytes, second: bytes) -> list[int]:
     byte j of `second` is added. One operation on integers computes the whole row.
     """
     common = set(first) & set(second)
-    ctx.budget.reserve((len(first) + len(common)) * (REPEATED_BYTES + len(second) // 8))
+    ctx.budget.hold((len(first) + len(common)) * (REPEATED_BYTES + len(second) // 8), multiplied=True)
     # To find the positions of a byte takes as long as 10 rows.
-    ctx.spend((len(first) + 10 * len(common)) * (1 + len(second) // LCS_BITS))
+    ctx.budget.spend((len(first) + 10 * len(common)) * (1 + len(second) // LCS_BITS))
     positions = dict.fromkeys(first, 0)
     for byte in common:
         is_byte = b"0" * byte + b"1" + b"0" * (255 - byte)

@@ -1,4 +1,4 @@
-"""The limits on work and bytes, and `Budget`, which has all their counters.
+"""The limits on work and bytes, and their counters: `Budget` for a command, `SharedBudget` for many.
 
 Commands run on the event loop, so heartbeats and other clients wait for them. There are three scopes:
 
@@ -30,8 +30,8 @@ parts of `Budget`, which alone begins, ends and rewinds them.
 
 from typing import Final, TypeAlias
 
-from respraft.compat import NEW_CLUSTER
-from respraft.engine.costs import (
+from respraft.compat import NEW_CLUSTER, Compat
+from respraft.costs import (
     KEPT_BYTES_PER_ELEMENT,
     READ_COMMAND_BYTES,
     READ_ELEMENT_BYTES,
@@ -112,10 +112,6 @@ scripts may spend 5,000 instructions on each."""
 MOVABLE_SCRIPT_WEIGHT: Final = 20
 """Scripts that may be long count so many times there, because the later ones can run in a worker: 0.2 s."""
 
-SPARE_READ_BYTES: Final = 256 << 10
-"""When the reads of an entry have used up their budget, those of each further client may look at so many
-bytes. All of them together may look at `ENTRY_READ_BYTES_MAX` once more."""
-
 TURN_BYTES_MAX: Final = 4 << 20
 """A turn of reads ends when they have looked at so many bytes. Replies are copied twice on their way to a
 client: 10 ms."""
@@ -138,8 +134,66 @@ class NeedsWorker(Exception):
     """A first try has reached a limit. It is no ReplyError, so no command and no script can catch it."""
 
 
+class SharedBudget:
+    """What the commands of a log entry, or of a turn of reads, may still do together.
+
+    Each part ends after the command that has made one of its counters negative.
+    """
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace: Final = keyspace
+        self.work = self._work_max = ENTRY_WORK_MAX
+        self.bytes = ENTRY_BYTES_MAX
+        """Left to the writes of the entry. All nodes agree on these two."""
+        self._read_bytes = self._reply_bytes = self._script_work = 0  # Left to the reads between them.
+        self._turn_bytes = 0
+
+    def begin_entry(self, compat: Compat) -> None:
+        most = min(SHORT_ENTRY_WORK_MAX, ENTRY_WORK_MAX) if compat.long_commands else ENTRY_WORK_MAX
+        self.work = self._work_max = most
+        self.bytes = ENTRY_BYTES_MAX
+        self._keyspace.written_bytes = 0
+        self._read_bytes, self._reply_bytes = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX
+        self._script_work = ENTRY_READ_WORK_MAX
+
+    def entry_allows_write(self) -> bool:
+        """Tell whether the next write of the entry runs. If not, the entry ends on every node."""
+        return self.work >= 0 and self.bytes >= 0
+
+    def entry_allows_read(self) -> bool:
+        """Tell whether the next read between the writes of the entry runs on the event loop."""
+        return self._read_bytes >= 0 and self._reply_bytes >= 0 and self._script_work >= 0
+
+    def entry_load(self) -> float:
+        """Return the share of its limits that the entry has used."""
+        return 1 - min(self.work / self._work_max, self.bytes / ENTRY_BYTES_MAX)
+
+    def begin_turn(self) -> None:
+        self._turn_bytes = TURN_BYTES_MAX
+
+    def turn_allows_read(self) -> bool:
+        return self._turn_bytes >= 0
+
+    def charge_read(self, looked_at: int, built: int, script_work: int, script_weight: int) -> None:
+        """Charge the entry and the turn for a read: its bytes, and what its scripts have computed."""
+        self._read_bytes -= looked_at
+        self._reply_bytes -= built
+        self._script_work -= script_weight * script_work
+        self._turn_bytes -= READ_COMMAND_BYTES + max(looked_at, built) + script_work * READ_ELEMENT_BYTES
+
+    def charge_batched_read(self, size: int) -> bool:
+        """Charge the turn for one read of a batch function. Return whether the next read runs."""
+        self._turn_bytes -= READ_COMMAND_BYTES + size
+        return self._turn_bytes >= 0
+
+    def end_turn(self) -> None:
+        """End the turn, also in the middle of a read."""
+        self._keyspace.budget.end()
+        self._keyspace.budget.unpin()
+
+
 class Budget:
-    """What the commands on one keyspace may still do. Before the first command there is no limit."""
+    """What a client's command may still do. Before the first command there is no limit."""
 
     def __init__(self, keyspace: Keyspace) -> None:
         self.compat = NEW_CLUSTER
@@ -154,18 +208,12 @@ class Budget:
         self._keyspace: Final = keyspace
         self._rows: Final = keyspace.budget
 
-        # The writes of an entry, the reads between them, and a turn. Each ends when a counter is negative.
-        self._entry_work = self._entry_work_max = ENTRY_WORK_MAX
-        self._entry_bytes = ENTRY_BYTES_MAX
-        self._entry_read_bytes = self._entry_reply_bytes = self._entry_script_work = 0
-        self._spare_bytes = 0
-        self._reads_are_spare = False
-        self._turn_bytes = 0
+        self.shared: Final = SharedBudget(keyspace)
 
         # A client's command, with the commands nested in it.
         self.work_max = self._work_left = self._bytes_max = self._bytes_left = _UNLIMITED
         self.counts_rows = True
-        """Whether rows, replies and `spend_more_bytes` are charged. Reads always pay for them."""
+        """Whether rows, replies, payloads and the arguments of `redis.call` count. Reads always pay."""
         self.is_nested = False
         """Whether the client's command has called another one."""
         self._is_write = False
@@ -181,59 +229,6 @@ class Budget:
         self._script_work = 0  # What they have computed, in elements.
         self._calls_left = 0  # Of the running script, in a first try.
         self._paid_until = 0  # The running script pays for its commands when `_work_left` is below this.
-
-    # A log entry.
-
-    def begin_entry(self) -> None:
-        most = min(SHORT_ENTRY_WORK_MAX, ENTRY_WORK_MAX) if self.compat.long_commands else ENTRY_WORK_MAX
-        self._entry_work = self._entry_work_max = most
-        self._entry_bytes = ENTRY_BYTES_MAX
-        self._keyspace.written_bytes = 0
-        self._entry_read_bytes, self._entry_reply_bytes = ENTRY_READ_BYTES_MAX, ENTRY_BYTES_MAX
-        self._entry_script_work = ENTRY_READ_WORK_MAX
-        self._spare_bytes, self._reads_are_spare = ENTRY_READ_BYTES_MAX, False
-
-    def entry_allows_write(self) -> bool:
-        """Tell whether the next write of the entry runs. If not, the entry ends on every node."""
-        return self._entry_work >= 0 and self._entry_bytes >= 0
-
-    def entry_allows_read(self) -> bool:
-        """Tell whether the next read between the writes of the entry runs."""
-        return self._entry_read_bytes >= 0 and self._entry_reply_bytes >= 0 and self._entry_script_work >= 0
-
-    def begin_spare_reads(self) -> None:
-        """Allow a further client a few cheap reads, although the entry's budget for reads is used up."""
-        self._reads_are_spare = True
-        self._entry_read_bytes = self._entry_reply_bytes = min(SPARE_READ_BYTES, self._spare_bytes)
-        self._entry_script_work = SPARE_READ_BYTES // READ_ELEMENT_BYTES
-
-    def entry_left(self) -> tuple[int, int]:
-        """Return the work and the bytes that the writes of the entry have left. All nodes agree on them."""
-        return self._entry_work, self._entry_bytes
-
-    def entry_load(self) -> float:
-        """Return the share of its limits that the entry has used."""
-        return 1 - min(self._entry_work / self._entry_work_max, self._entry_bytes / ENTRY_BYTES_MAX)
-
-    # A turn of reads.
-
-    def begin_turn(self) -> None:
-        self._turn_bytes, self._reads_are_spare = TURN_BYTES_MAX, False
-
-    def turn_allows_read(self) -> bool:
-        return self._turn_bytes >= 0
-
-    def charge_batched_read(self, size: int) -> bool:
-        """Charge the turn for one read of a batch function. Return whether the next read runs."""
-        self._turn_bytes -= READ_COMMAND_BYTES + size
-        return self._turn_bytes >= 0
-
-    def end_turn(self) -> None:
-        """End the turn, also in the middle of a read."""
-        self._rows.end()
-        self._rows.unpin()
-
-    # A client's command.
 
     def begin_write(self, *, is_transaction: bool, returns_data: bool = False) -> None:
         """Begin a write. `returns_data`: see `Definition.returns_data`."""
@@ -258,12 +253,13 @@ class Budget:
         if self.counts_rows and not has_batch:
             size += self._reply_bytes + self._rows.used
             work = max(work, self.work_of_steps)
-        self._entry_work -= work + self._more_work + self._script_work
-        self._entry_bytes -= size
+        shared = self.shared
+        shared.work -= work + self._more_work + self._script_work
+        shared.bytes -= size
         if self.needs_worker:  # It has taken as long as a full entry, whatever it was charged.
-            self._entry_work = min(self._entry_work, -1)
+            shared.work = min(shared.work, -1)
         if not has_batch and self._keyspace.written_bytes > ENTRY_BYTES_MAX:
-            self._entry_bytes = -1
+            shared.bytes = -1
         return work > HEAVY_WORK or size > HEAVY_BYTES
 
     def begin_read(self, *, is_script: bool, returns_data: bool = False) -> None:
@@ -271,9 +267,6 @@ class Budget:
         self._is_write = False
         first_try = FIRST_TRY_WORK_MAX if is_script else FIRST_TRY_READ_WORK_MAX
         self._begin(WRITE_WORK_MAX if is_script else READ_WORK_MAX, first_try, returns_data)
-        if self._reads_are_spare and self.may_be_long:
-            self.work_max = self._work_left = SPARE_READ_BYTES // READ_ELEMENT_BYTES
-            self._limit_steps()
 
     def end_read(self) -> bool:
         """Charge the entry or the turn for a read. Return whether the read was heavy."""
@@ -282,16 +275,9 @@ class Budget:
         work = max(self.work_used + self._more_work, self.work_of_steps)
         looked_at = self.bytes_used + work * READ_ELEMENT_BYTES
         built = max(self._reply_bytes, rows.used)
-        self._entry_read_bytes -= looked_at
-        self._entry_reply_bytes -= built
-        weight = MOVABLE_SCRIPT_WEIGHT if self.may_be_long and not self._reads_are_spare else 1
-        self._entry_script_work -= weight * self._script_work
-        size = max(looked_at, built)
-        if self._reads_are_spare:  # A read that needs a worker has not done all that it was charged for.
-            spent = SPARE_READ_BYTES if self.needs_worker else size
-            self._spare_bytes -= spent + self._script_work * READ_ELEMENT_BYTES
-        self._turn_bytes -= READ_COMMAND_BYTES + size + self._script_work * READ_ELEMENT_BYTES
-        return size > HEAVY_BYTES
+        weight = MOVABLE_SCRIPT_WEIGHT if self.may_be_long else 1
+        self.shared.charge_read(looked_at, built, self._script_work, weight)
+        return max(looked_at, built) > HEAVY_BYTES
 
     def _begin(self, work_max: int, first_try_work_max: int, returns_data: bool) -> None:
         """`work_max` is the limit of a command that may not be long."""
@@ -389,72 +375,60 @@ class Budget:
         """Measure the error of a command that has failed. A script chooses its text."""
         self._reply_bytes = size_of(error) if self.counts_rows else 0
 
-    # What command functions charge. They do so before the work, and never for what a cache has or lacks.
+    # The three verbs of command functions: time by elements, time by bytes, and memory. They charge before
+    # the work, and never for what a cache has or lacks. Past a limit, each raises what ends the command.
 
-    def spend(self, elements: int) -> None:
-        """Charge work; raise NeedsWorker or ReplyError past the limit."""
-        self._work_left -= elements
-        if self._work_left < 0:
-            raise self._too_much_work()
+    def spend(
+        self, count: int, *, as_weight: bool = False, as_steps: bool = False, done: bool = False
+    ) -> None:
+        """Charge work.
 
-    def _too_much_work(self) -> Exception:
-        text = f"command needs too much work, more than {self.work_max} keys or elements"
-        return self.too_much(ReplyError("ERR", text))
-
-    def step(self, count: int) -> None:
-        """Charge work that is not among the elements of earlier feature levels (`RowBudget.step`)."""
-        self._rows.step(count)
-
-    def expect(self, elements: int) -> None:
-        """End a first try at once if the command is going to spend more than it has left. Charge nothing."""
-        if self.is_first_try and elements > self._work_left:
-            raise self.give_up()
-
-    def spend_more(self, elements: int) -> None:
-        """Charge a weight of `costs.py`. It never makes a single command fail."""
-        if not self.compat.charges_weights:
+        Args:
+            count: Keys or members that the command touches.
+            as_weight: A slow operation counts for so many (`costs.py`). That fails no single command.
+            as_steps: The same, for a weight of feature level 4 or later (`RowBudget.step`).
+            done: The work is done already. Past the limit, the next charge fails.
+        """
+        if as_steps:
+            self._rows.step(count)
+        elif as_weight and not self.compat.charges_weights:
             return
-        if self.is_nested or self.is_first_try:
-            self.spend(elements)
+        elif as_weight and not (self.is_nested or self.is_first_try):
+            self._more_work += count
         else:
-            self._more_work += elements
+            self._work_left -= count
+            if self._work_left < 0 and not done:
+                raise self._too_much_work()
 
-    def overdraw(self, elements: int) -> None:
-        """Charge work that is done already. Past the limit, the next charge fails."""
-        self._work_left -= elements
+    def touch(self, size: int, *, briefly: bool = False) -> None:
+        """Charge bytes of values that the command looks at or builds.
 
-    def spend_bytes(self, size: int) -> None:
-        """Charge bytes of values that the command looks at or builds; raise as `spend` does."""
+        `briefly`: it only copies or searches them, and drops them. These have a higher limit.
+        """
+        if briefly:
+            self._rows.touch(size)
+            return
         self._bytes_left -= size
         if self._bytes_left < 0:
-            raise (
-                self.give_up()
-                if self.is_first_try and not self._has_final_bytes
-                else too_big(self._bytes_max)
-            )
+            is_final = self._has_final_bytes or not self.is_first_try
+            raise too_big(self._bytes_max) if is_final else self.give_up()
 
-    def reserve(self, size: int) -> None:
-        """Charge memory that a command fills by multiplying data. This limit holds in a worker, too.
+    def hold(self, size: int, *, multiplied: bool = False) -> None:
+        """Charge bytes that stay in memory until the command ends.
 
-        Call it before `spend`, so that the command is refused at once. A command that may not be long has
-        lower limits anyway.
+        `multiplied`: the command makes them of less data. This limit holds in a worker, too. Charge them
+        before `spend`, so that the command is refused at once. One that may not be long has lower limits.
         """
+        if not multiplied:
+            self._rows.hold(size)
+            return
         self._reserved += size
         if self._reserved > COMMAND_BYTES_MAX and self.may_be_long:
             raise self.exhaust(COMMAND_BYTES_MAX)
 
-    def spend_more_bytes(self, size: int) -> None:
-        """Do what `spend_bytes` does if `counts_rows`."""
-        if self.counts_rows:
-            self.spend_bytes(size)
-
-    def hold(self, size: int) -> None:
-        """Charge bytes that stay in memory until the command ends (`RowBudget.hold`)."""
-        self._rows.hold(size)
-
-    def touch(self, size: int) -> None:
-        """Charge bytes that are copied or searched (`RowBudget.touch`)."""
-        self._rows.touch(size)
+    def _too_much_work(self) -> Exception:
+        text = f"command needs too much work, more than {self.work_max} keys or elements"
+        return self.too_much(ReplyError("ERR", text))
 
     @property
     def held(self) -> int:

@@ -4,8 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from respraft.engine.context import Context
-from respraft.engine.costs import (
+from respraft.costs import (
     CODE_BYTES_PER_ELEMENT,
     CODE_ELEMENTS_MAX,
     DIGITS_PER_STEP,
@@ -19,6 +18,7 @@ from respraft.engine.costs import (
     REPEATED_BYTES,
     TIME_INDEX_ELEMENTS,
 )
+from respraft.engine.context import Context
 from respraft.engine.documentation import help_reply
 from respraft.keyspace.collection import Value
 from respraft.keyspace.stream_groups import Group
@@ -33,41 +33,41 @@ _DIGITS_MAX: Final = 5120
 def spend_on_elements(ctx: Context, found: Value, number: int) -> None:
     """Charge the work for reading some elements of a collection, in order."""
     is_packed = not found.collection and ctx.compat.charges_weights
-    ctx.spend(number // PACKED_PER_ELEMENT if is_packed else number)
+    ctx.budget.spend(number // PACKED_PER_ELEMENT if is_packed else number)
 
 
 def spend_on_ranks(ctx: Context, found: Value, number: int) -> None:
     """Charge the work for finding some ranks in a sorted set."""
     if found.collection:
-        ctx.budget.spend_more(number * RANK_ELEMENTS)
+        ctx.budget.spend(number * RANK_ELEMENTS, as_weight=True)
 
 
 def spend_on_nodes(ctx: Context, stream: Stream, number: int) -> None:
     """Charge the work for finding some nodes of a stream."""
     if stream.nodes > 1:
-        ctx.budget.spend_more(number * NODE_ELEMENTS)
+        ctx.budget.spend(number * NODE_ELEMENTS, as_weight=True)
 
 
 def spend_on_time_index(ctx: Context, group: Group) -> None:
     """Charge the work for making the time index of a consumer group, unless it has one."""
     if not group.has_time_index:
-        ctx.spend(group.pending * TIME_INDEX_ELEMENTS)
+        ctx.budget.spend(group.pending * TIME_INDEX_ELEMENTS)
 
 
 def spend_on_pops(ctx: Context, changed: Value, count: int) -> None:
     """Charge the work for removing members, besides one element for each."""
     if changed.collection:
-        ctx.budget.spend_more(count * POPPED_ELEMENTS)
+        ctx.budget.spend(count * POPPED_ELEMENTS, as_weight=True)
 
 
 def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
     """Charge the work for drawing `count` of `size` elements."""
     has_rows = bool(found.collection)
     if count < 0 < size:
-        ctx.budget.reserve(-count * REPEATED_BYTES)
-    ctx.spend(work_of_draws(count, size, has_rows=has_rows))
+        ctx.budget.hold(-count * REPEATED_BYTES, multiplied=True)
+    ctx.budget.spend(work_of_draws(count, size, has_rows=has_rows))
     if has_rows:
-        ctx.budget.spend_more(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size))
+        ctx.budget.spend(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size), as_weight=True)
 
 
 def spend_on_digits(ctx: Context, text: bytes | None) -> None:
@@ -75,17 +75,23 @@ def spend_on_digits(ctx: Context, text: bytes | None) -> None:
     if text is not None and len(text) <= _DIGITS_MAX:
         exponent = _EXPONENT.search(text)
         digits = len(text) + (int(exponent[1]) if exponent else 0)
-        ctx.budget.step(min(digits, _DIGITS_MAX) // DIGITS_PER_STEP)
+        ctx.budget.spend(min(digits, _DIGITS_MAX) // DIGITS_PER_STEP, as_steps=True)
 
 
 def spend_on_code(ctx: Context, code: bytes) -> None:
     """Charge the work for compiling a script or a library."""
-    ctx.spend(min(len(code) // CODE_BYTES_PER_ELEMENT, CODE_ELEMENTS_MAX))
+    ctx.budget.spend(min(len(code) // CODE_BYTES_PER_ELEMENT, CODE_ELEMENTS_MAX))
+
+
+def touch_payload(ctx: Context, size: int) -> None:
+    """Charge bytes that are compressed or expanded."""
+    if ctx.budget.counts_rows:
+        ctx.budget.touch(size)
 
 
 def charged_help(ctx: Context, command: str, lines: Sequence[str]) -> Reply:
     """Return the reply of a HELP subcommand, and charge its lines."""
-    ctx.budget.step(2 * len(lines))
+    ctx.budget.spend(2 * len(lines), as_steps=True)
     return help_reply(command, lines, ctx.compat)
 
 

@@ -144,10 +144,6 @@ class Context:
 
     # For all commands.
 
-    def spend(self, elements: int) -> None:
-        """Charge work before doing it; raise ReplyError past the limit. `budget` has the rarer charges."""
-        self.budget.spend(elements)
-
     def has_passed(self, expire_at: int) -> bool:
         """Tell whether an expire time is over for this command."""
         return expire_at <= self.now_ms and (expire_at <= 0 or not self.imports.is_writing)
@@ -220,12 +216,12 @@ class Context:
             return None
         if stored[0] == STRING:  # Neither a TTL nor a reference.
             self.lookups.found += 1
-            self.budget.spend_bytes(len(stored))
+            self.budget.touch(len(stored))
             return stored[VALUE_AT:]
         record = self.find_string(key)
         if record is None:
             return None
-        self.budget.spend_bytes(strings.length_of(record))
+        self.budget.touch(strings.length_of(record))
         return strings.read(self.data, record)
 
     def find_string(self, key: bytes) -> Record | None:
@@ -246,7 +242,7 @@ class Context:
         if record is None or start >= end:
             return b""
         size = min(end, strings.length_of(record)) - start
-        self.budget.spend_bytes(max(size, 0) if self.compat.no_negative_charges else size)
+        self.budget.touch(max(size, 0) if self.compat.no_negative_charges else size)
         return strings.read(self.data, record, start, end)
 
     def string_parts(self, key: bytes, start: int, end: int) -> Iterator[tuple[int, bytes]]:
@@ -257,7 +253,7 @@ class Context:
         record = self.find_string(key)
         if record is not None:
             for offset, part in strings.parts(self.data, record, start, end):
-                self.budget.spend_bytes(len(part))
+                self.budget.touch(len(part))
                 yield offset, part
 
     def set_string(self, key: bytes, value: bytes, *, expire_at: int = NO_EXPIRE_TIME) -> None:
@@ -296,7 +292,7 @@ class Context:
         if record is None:
             record = Record(STRING, NO_EXPIRE_TIME, 0, b"", b"")
         if record.reference[:1] not in (b"", ELEMENTS):
-            self.budget.spend_bytes(length)  # It is cut into pieces.
+            self.budget.touch(length)  # It is cut into pieces.
         reference, value = strings.write(self.data, record, start, part)
         self._store(key, STRING, record.expire_at, value, reference)
         return max(length, start + len(part))
@@ -314,7 +310,7 @@ class Context:
         if stored is None:
             self.lookups.missing += 1
             return _opened(kind, self.data, 0, b"")
-        self.budget.spend_bytes(len(stored))
+        self.budget.touch(len(stored))
         if stored[0] & EXPIRES and not self.is_live(stored):
             self.lookups.missing += 1
             collection = kind(self.data, 0, b"")
@@ -420,7 +416,7 @@ class Context:
             reference = self._copy_rows(reference, data)
         elif reference:
             value = strings.read(self.data, record)
-            self.budget.spend_bytes(len(value))
+            self.budget.touch(len(value))
             reference = data.create_value(value)
         copied = encode_record(record.type, record.expire_at, self.revision, record.value, reference)
         data.put(target, copied, data.get(target))
@@ -456,8 +452,8 @@ class Context:
             keys: list[bytes] = []
             values: list[bytes] = []
             for key, value in rows.items():
-                self.spend(1)
-                self.budget.spend_bytes(len(key) + len(value))
+                self.budget.spend(1)
+                self.budget.touch(len(key) + len(value))
                 keys.append(key)
                 values.append(value)
             copies.put_new(keys, values)
@@ -468,7 +464,7 @@ class Context:
         stored = data.get(key)
         if stored is not None:
             # The whole record counts, however little of it the command uses.
-            self.budget.spend_bytes(len(stored))
+            self.budget.touch(len(stored))
             if self.is_live(stored):
                 self.lookups.found += 1
                 return stored

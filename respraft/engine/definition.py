@@ -20,15 +20,11 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from respraft.engine.blocking import Waits
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
 from respraft.engine.context import Context
-from respraft.engine.costs import RETURNING_DATA
 from respraft.resp.errors import ReplyError, too_many_arguments, wrong_arity
 from respraft.resp.replies import Reply
 
 Args: TypeAlias = list[bytes]
 """The arguments of a command as the client sent them. args[0] is the command's name."""
-
-CommandFunction: TypeAlias = Callable[[Context, Args], Reply]
-"""Does the work of a command. To refuse the command it raises ReplyError, and has then changed nothing."""
 
 BatchFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
 """Runs many calls of a command at once. All calls have the same number of arguments, and their first argument
@@ -80,6 +76,13 @@ INTERNAL: Final = 1 << 20
 
 UNMETERED: Final = 1 << 21
 """SELECT and TIME in a script: they are not charged, counted or shown by MONITOR."""
+
+RETURNS_DATA: Final = 1 << 22
+"""It reads data to return it, or expands it. So the limit for the bytes that it reads holds in a worker,
+too: its reply would be refused anyway."""
+
+DRAWS: Final = 1 << 23
+"""Without a log entry it uses the node's random numbers or clock. So a script that calls it needs one."""
 
 FLAG_NAMES: Final = {
     WRITE: "write",
@@ -203,12 +206,11 @@ class Definition:
     may_exceed: bool = field(init=False)
     """With more than `args_max` arguments it is a long command, and not a malformed one."""
     returns_data: bool = field(init=False)
-    """The limit for the bytes that it reads holds in a worker, too. Its reply would be refused anyway."""
 
     def __post_init__(self) -> None:
         has_data = self.flags & (WRITE | READONLY | CALLS) != 0 and self.kind is not Kind.LOCAL
         object.__setattr__(self, "may_exceed", self.arity < 0 and has_data)
-        object.__setattr__(self, "returns_data", self.name in RETURNING_DATA)
+        object.__setattr__(self, "returns_data", self.flags & RETURNS_DATA != 0)
         object.__setattr__(self, "args_min", abs(self.arity))
         step = max(1, self.keys.step)
         most = -self.arity - step + (self.elements_max or ELEMENTS_MAX[self.kind]) * step
@@ -227,7 +229,7 @@ class Definition:
         return 1 if len(args) == earlier or 0 < -earlier <= len(args) else self.level
 
     def work_of(self, args: Args) -> int:
-        """Return the work of a call besides what its function counts (`Context.spend`).
+        """Return the work of a call besides what its function counts (`Budget.spend`).
 
         In a transaction or a script, it counts against the limit. A log entry ends early because of it.
         """

@@ -7,8 +7,8 @@ these writes in the same entry, so the entry cannot wait. A read that does not f
 * or else in a worker, together with the further reads of its client. The state is copied once, at the first
   such read. The worker repeats the writes from there on, with the reads between them (`long_reads.py`).
 
-A read that has reached a limit for work may be a runaway, so its client has a worker of its own. All other
-clients share one. Their cheap reads still run on the event loop (`Budget.begin_spare_reads`).
+The first read that reaches a limit for work may be a runaway, so its client has a worker of its own. All
+other clients share one.
 """
 
 from collections.abc import Callable, Sequence
@@ -60,21 +60,18 @@ class EntryReads:
         self.is_postponed = False
         """An earlier read of the present client runs in a later turn."""
 
-    def begins_client(self, place: int) -> bool:
-        """Go to a read. Tell whether its client differs from that of the last call."""
-        if place < self._end:
-            return False
+    def go_to(self, place: int) -> None:
+        """Make the client of a read the present one."""
         while place >= self._end:
             self._client += 1
             self._writes, reads = self._clients[self._client]
             self._start, self._end = self._end, self._end + reads
             self._writes_end += self._writes
-        self._worker, self.is_postponed = None, False
-        return True
+            self._worker, self.is_postponed = None, False
 
-    @property
-    def has_left_some(self) -> bool:
-        """Whether an earlier read of the present client has not run. Then no later one runs here."""
+    def has_left_some_before(self, place: int) -> bool:
+        """Tell whether an earlier read of the same client has not run. Then no later one runs here."""
+        self.go_to(place)
         return self._worker is not None or self.is_postponed
 
     def postpone(self, place: int) -> bool:
@@ -86,7 +83,7 @@ class EntryReads:
         return True
 
     def give_to_worker(self, place: int, *, is_long: bool) -> None:
-        """Let a read run in a worker. `is_long`: it has reached a limit for work."""
+        """Let a read run in a worker. `is_long`: it is the first that has reached a limit for work."""
         if self.copy is None:
             self.copy = StateCopy(self._keyspace, self.positions[place])
         if self._worker is None:

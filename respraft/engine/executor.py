@@ -22,13 +22,13 @@ from enum import Enum
 from typing import Final
 
 from respraft.compat import Compat
+from respraft.costs import CHECKED_BYTES_PER_STEP
 from respraft.engine.acl import User
 from respraft.engine.acl_users import refuse
 from respraft.engine.batch import Calls, by_columns
 from respraft.engine.budget import NeedsWorker
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context, ExpiryAhead
-from respraft.engine.costs import CHECKED_BYTES_PER_STEP
 from respraft.engine.definition import (
     CALLS,
     INTERNAL,
@@ -241,11 +241,11 @@ class Executor:
                 self._keyspace.forget_journal()
                 self.on_forget()
             budget.begin_nested(definition.work_of(args), returns_data=definition.returns_data)
-            if caller is _SCRIPT:  # Its arguments are copies that no client has sent.
+            if caller is _SCRIPT and budget.counts_rows:  # Its arguments are copies that no client has sent.
                 size = 0
                 for arg in args:
                     size += len(arg)
-                budget.spend_more_bytes(size)
+                budget.touch(size)
         if len(args) > _FEW_ARGUMENTS:
             self._check_arguments(definition, args)
 
@@ -400,7 +400,7 @@ class Executor:
         context, keyspace, resolver = self.context, self._keyspace, self.resolver
         context.now_ms = context.log_time_ms = time_ms
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
-        self.budget.begin_entry()
+        self.budget.shared.begin_entry(context.compat)
         self.scripting.writes_checksum = 0
         writes = resolver.resolve(commands, databases)
         if len(commands) > UNIFORM_MIN * len(reads):  # More reads would cut the batches too small.
@@ -415,14 +415,15 @@ class Executor:
                 done = self._run_writes(writes, index << PLACE_BITS, done, read[0], outcomes)
                 if done < read[0]:
                     return outcomes
-                left, is_long = self.left_reads, False
+                left = self.left_reads
+                must_follow = left is not None and left.has_left_some_before(place)
+                may_try = self.budget.shared.entry_allows_read() and not must_follow
+                if may_try and self._try_read(between, place, outcomes):
+                    continue
+                is_long = may_try and left is None
                 if left is None:
-                    is_allowed = self.budget.entry_allows_read()
-                    if is_allowed and self._try_read(between, place, outcomes):
-                        continue
                     left = self.left_reads = EntryReads(keyspace, writes, between, reads, pipelines)
-                    is_long = is_allowed
-                self._run_left_read(left, place, outcomes, is_long=is_long)
+                self._leave_read(left, place, outcomes, is_long=is_long)
         self._run_writes(writes, index << PLACE_BITS, done, len(commands), outcomes)
         return outcomes
 
@@ -435,7 +436,7 @@ class Executor:
         context, position = self.context, start
         context.allow_writes(allowed=True)
         try:
-            while position < end and self.budget.entry_allows_write():
+            while position < end and self.budget.shared.entry_allows_write():
                 context.revision = revision + position
                 position = self._call_next(calls, position, end, _CLIENT, outcomes)
         except NeedsWorker:
@@ -454,13 +455,11 @@ class Executor:
         self._meter.lookups.end()
         return True
 
-    def _run_left_read(self, left: EntryReads, place: int, outcomes: list[Outcome], *, is_long: bool) -> None:
-        """Run a read that comes after the entry's budget for reads if it is cheap, or else leave it."""
-        if left.begins_client(place):
-            self.budget.begin_spare_reads()
-        may_try = not is_long and not left.has_left_some and self.budget.entry_allows_read()
+    def _leave_read(self, left: EntryReads, place: int, outcomes: list[Outcome], *, is_long: bool) -> None:
+        """Leave a read of an entry to a later turn or a worker. `is_long`: see `give_to_worker`."""
+        left.go_to(place)
         only_fails = not left.reads.definitions[place].name and not left.is_postponed
-        if (may_try or only_fails) and self._try_read(left.reads, place, outcomes):
+        if only_fails and self._try_read(left.reads, place, outcomes):
             return
         outcomes.append(READS_TOO_LONG)  # The caller replaces it, unless the read can run nowhere.
         self.resolver.user = left.reads.users[place] if left.reads.users else None
@@ -518,10 +517,10 @@ class Executor:
         position, count = 0, len(commands)
         lookups = self._meter.lookups
         found = missing = 0
-        self.budget.begin_turn()
+        self.budget.shared.begin_turn()
         context.may_pause = True
         try:
-            while position < count and self.budget.turn_allows_read():
+            while position < count and self.budget.shared.turn_allows_read():
                 found, missing = lookups.found, lookups.missing
                 position = self._call_next(calls, position, count, _CLIENT, outcomes)
         except Unfinished as unfinished:
@@ -533,7 +532,7 @@ class Executor:
             return None
         finally:
             context.may_pause = False
-            self.budget.end_turn()
+            self.budget.shared.end_turn()
         return outcomes
 
     # Nested commands.
@@ -542,7 +541,7 @@ class Executor:
         """Return the replies of the commands between MULTI and EXEC, or nil if a watched key has changed."""
         if context.compat.long_commands and not self.budget.is_unlimited:
             self._check_size(args)
-            self.budget.step(len(args[-1]) // CHECKED_BYTES_PER_STEP)
+            self.budget.spend(len(args[-1]) // CHECKED_BYTES_PER_STEP, as_steps=True)
         commands, databases, watched = decode_transaction(args)
         for database, key, revision in watched:
             context.use(database)
@@ -550,7 +549,7 @@ class Executor:
                 return NULL_ARRAY
         uniform = by_columns(commands)
         self._meter.begin_transaction(uniform)
-        context.spend(work_of(commands))
+        context.budget.spend(work_of(commands))
         calls = self.resolver.resolve(uniform, databases, in_transaction=True)
         # A batch cannot be undone. So it must be the whole transaction, which then cannot fail.
         if calls.is_uniform_write() and self.budget.fits_entry(len(args[1])):

@@ -19,7 +19,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
-from respraft.engine.costs import GLOB_STEPS_PER_ELEMENT, PATTERN_BYTES_PER_ELEMENT
+from respraft.costs import GLOB_STEPS_PER_ELEMENT, PATTERN_BYTES_PER_ELEMENT
 from respraft.resp.errors import ReplyError
 
 PATTERN_BYTES_MAX: Final = 16 * 1024
@@ -45,7 +45,7 @@ def compile_glob(
 
     Args:
         pattern: The pattern.
-        spend: `Context.spend`. Scripts can run many commands with a pattern. None: only this command counts.
+        spend: `Budget.spend`. Scripts can run many commands with a pattern. None: only this command counts.
         has_limit: False for a command that may be long. Its steps are only charged.
 
     Raises:

@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice, takewhile
 from typing import Final, TypeAlias
 
+from respraft.costs import SEEK_STEPS
 from respraft.engine.context import Context, ExpiryAhead
-from respraft.keyspace.budget import LARGE_ROW_BYTES, SEEK_STEPS
+from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.record import (
     HAS_TTL,
     PLACE_BYTES,
@@ -58,7 +59,7 @@ def matching_keys(
             if block_bytes > LARGE_ROW_BYTES:
                 size = 0
             last, ahead = ahead, next(rows, b"")
-        ctx.spend(len(block))
+        ctx.budget.spend(len(block))
         keys_max -= len(block)
         selected = select(block)
         ctx.budget.hold(sum(map(len, selected)))
@@ -70,7 +71,7 @@ def all_keys(ctx: Context) -> Iterator[bytes]:
     """Yield all keys in their order. Each one counts as work."""
     expired = _expired_keys(ctx)
     for placed_key in ctx.data.keys_from(0):
-        ctx.spend(1)
+        ctx.budget.spend(1)
         key = placed_key[PLACE_BYTES:]
         if key not in expired:
             yield key
@@ -92,7 +93,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
         place = place_of(placed_key)
         if seen >= count and place != last:
             return place, found
-        ctx.spend(1)
+        ctx.budget.spend(1)
         last = place
         key = placed_key[PLACE_BYTES:]
         if all_live or ctx.exists(key):
@@ -102,7 +103,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
 
 def random_key(ctx: Context) -> bytes | None:
     """Return a key, each about as likely as any other; None when there is none."""
-    ctx.budget.step(2 * SEEK_STEPS)
+    ctx.budget.spend(2 * SEEK_STEPS, as_steps=True)
     start = ctx.random.randrange(PLACES)
     behind = ctx.data.keys_from(start)
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))
@@ -137,7 +138,7 @@ def _lasting_key(ctx: Context, start: int, records_max: int) -> bytes | None:
             if looked == records_max:
                 return None
             if looked % 2:
-                ctx.spend(1)
+                ctx.budget.spend(1)
     return None
 
 
@@ -146,14 +147,14 @@ def _expiring_key(ctx: Context) -> bytes | None:
     last = next(ctx.data.expiries.keys(index_key(ctx.now_ms + 1, b""), reverse=True, held=False), None)
     if last is None:
         return None
-    ctx.spend(RANDOM_KEYS)
+    ctx.budget.spend(RANDOM_KEYS)
     time_ms = ctx.random.randrange(ctx.now_ms + 1, index_expiry(last) + 1)
     time_ms = index_expiry(next(ctx.data.expiries.keys(index_key(time_ms, b""), held=False)))
     middle = index_key(time_ms, place_start(ctx.random.randrange(PLACES)))
     live: list[bytes] = []
     for low, high in ((middle, None), (index_key(ctx.now_ms + 1, b""), middle)):
         for entry in ctx.data.expiries.keys(low, high, held=False):
-            ctx.spend(2)
+            ctx.budget.spend(2)
             key = index_placed(entry)[PLACE_BYTES:]
             if ctx.exists(key):  # A hash may have lost all its fields.
                 live.append(key)
@@ -168,9 +169,9 @@ def _without_expired(ctx: Context, keys: list[bytes]) -> list[bytes]:
         return keys
     data = ctx.data
     due = list(islice(data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")), len(keys) + 1))
-    ctx.spend(len(due) // 2)
+    ctx.budget.spend(len(due) // 2)
     doubtful = {index_placed(entry)[PLACE_BYTES:] for entry in due} if len(due) <= len(keys) else set(keys)
-    ctx.spend(len(doubtful))
+    ctx.budget.spend(len(doubtful))
     return [key for key in keys if key not in doubtful or ctx.is_live(data.get(key) or b"")]
 
 
@@ -189,6 +190,6 @@ def _expired_keys(ctx: Context) -> Sequence[bytes] | set[bytes]:
     for end, key in ctx.data.ends_to(ctx.now_ms):
         if end > ctx.log_time_ms:
             raise ExpiryAhead
-        ctx.spend(1)
+        ctx.budget.spend(1)
         expired.add(key)
     return expired

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from respraft.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.budget import FIRST_TRY_COMMANDS_MAX, FIRST_TRY_TRANSACTION_WORK_MAX
-from respraft.engine.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.definition import Args
 
 NAME: Final = b"EXEC"

@@ -9,7 +9,7 @@ from respraft.compat import Compat
 from respraft.engine.arguments import parse_database
 from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
 from respraft.engine.context import Context
-from respraft.engine.definition import UNMETERED, Args, Definition, Kind
+from respraft.engine.definition import DRAWS, UNMETERED, Args, Definition, Kind
 from respraft.engine.numbers import parse_int64
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
@@ -68,7 +68,7 @@ def _waitaof(_ctx: Context, args: Args) -> Reply:
 
 AT_ALL_LEVELS: Final = {
     b"SELECT": Definition(name=b"SELECT", arity=2, kind=Kind.LOCAL, flags=UNMETERED, function=_select),
-    b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, flags=UNMETERED, function=_time),
+    b"TIME": Definition(name=b"TIME", arity=1, kind=Kind.LOCAL, flags=UNMETERED | DRAWS, function=_time),
 }
 
 _INFO: Final = Definition(name=b"INFO", arity=-1, kind=Kind.LOCAL, function=_info, work=1, work_each=1)

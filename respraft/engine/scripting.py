@@ -15,14 +15,15 @@ import msgspec
 from xxhash import xxh64_intdigest
 
 from respraft.compat import Compat
+from respraft.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
 from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
 from respraft.engine.acl_users import refuse
 from respraft.engine.budget import LOAD_UNITS_MAX
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context
-from respraft.engine.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
 from respraft.engine.definition import (
+    DRAWS,
     NO_AUTH,
     NO_SCRIPT,
     READONLY,
@@ -65,9 +66,6 @@ SCRIPTS_MAX: Final = 1000
 
 TEXT_BYTES_MAX: Final = 1000
 """It is not counted for longer texts of EVAL."""
-
-_DIFFER_IN_READS: Final = frozenset({b"HRANDFIELD", b"RANDOMKEY", b"SRANDMEMBER", b"TIME", b"ZRANDMEMBER"})
-"""Commands that draw from the node's random numbers, or read its clock, if they run without a log entry."""
 
 WORKER_LOG_LINES_MAX: Final = 1000
 """Lines that the scripts of a long command may write to the log. Further ones are dropped."""
@@ -460,11 +458,11 @@ class Scripting:
         ctx.budget.count_script_call()
         if len(name) > NAME_BYTES_PER_UNIT and ctx.compat.charges_script_overhead:
             self.interpreter.take_work(len(name) // NAME_BYTES_PER_UNIT)
-        if self._is_speculative and (name in _DIFFER_IN_READS or (name == b"XREAD" and b"+" in args)):
-            raise NeedsLogEntry  # Only reads know the id `+`.
         definition = AT_ALL_LEVELS.get(name) or self._resolver.find(args) or newer_command(name, ctx.compat)
         if definition is None:
             return _refuse(args, ctx.compat)
+        if self._is_speculative and (definition.flags & DRAWS or (name == b"XREAD" and b"+" in args)):
+            raise NeedsLogEntry  # Only reads know the id `+`.
         try:
             reply = self._call(definition, args)
         except ReplyError as error:

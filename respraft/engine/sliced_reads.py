@@ -146,7 +146,7 @@ def read_keys(
     ctx.budget.set_held(0)  # The other keys of the slice are dropped.
     ctx.budget.hold(progress.held)
     progress.elements += found
-    ctx.spend(len(progress.elements))
+    ctx.budget.spend(len(progress.elements))
     if progress.position and (most is None or len(progress.elements) < most):
         raise Unfinished(args, progress)
     return progress.elements[:most]

@@ -193,7 +193,7 @@ class KeyspaceMachine:
         else:
             self.meter.count([*commands, *[args for _, _, args in reads]] if reads else commands, start_s)
         self.activity.command(b"")
-        self._run_load += self._executor.budget.entry_load()
+        self._run_load += self._executor.budget.shared.entry_load()
         return outcomes
 
     def wants_read_ahead(self) -> bool:

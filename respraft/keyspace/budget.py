@@ -13,11 +13,13 @@ rows pass, so they also bound a command that expects too few, or a new one that 
 `Rows.get`, or multiplies elements, calls `hold`.
 
 A charge depends on the command and the data alone. It is the same whether a row is cached, flushed or not.
-Records are not charged here (`Budget.spend_bytes`, `Keyspace.written_bytes`), so a batch of SETs
+Records are not charged here (`Budget.touch`, `Keyspace.written_bytes`), so a batch of SETs
 charges the same as single ones: nothing.
 """
 
 from typing import Final, TypeAlias
+
+from respraft.costs import WRITE_STEPS
 
 SMALL_ROW_BYTES: Final = 256
 """A row up to this size takes about as much memory as its bookkeeping, which the limits for work bound."""
@@ -31,11 +33,6 @@ GETBIT on one large string count its bytes once."""
 
 TOUCHED_PER_HELD: Final = 8
 """A command may touch so many times the bytes that it may hold."""
-
-SEEK_STEPS: Final = 16
-WRITE_STEPS: Final = 2
-"""For beginning an iteration over a collection, and for writing a row. Reading a row is one step, or more
-if it has a long key, which commands hash or match."""
 
 NO_STEPS_MAX: Final = 1 << 60
 

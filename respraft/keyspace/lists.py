@@ -25,6 +25,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import ClassVar, Final, TypeAlias
 
+from respraft.costs import CHANGE_WORK, ELEMENTS_PER_WORK, PAGE_WORK
 from respraft.keyspace import list_chunks
 from respraft.keyspace.byte_strings import BYTE, total_length, uint64_at
 from respraft.keyspace.collection import Value
@@ -50,15 +51,6 @@ PACKED_AGAIN_MAX: Final = 32
 WEIGHED_ELEMENTS_MAX: Final = 2048
 WEIGHED_BYTES_MAX: Final = 512 << 10
 """`cut` reads the elements that stay, or those that go, if they are within these limits."""
-
-ELEMENTS_PER_WORK: Final = 8
-"""Copying so many elements costs as much as changing one."""
-
-CHANGE_WORK: Final = 15
-"""Removing elements from the middle of a chunk costs as much as changing this many elements."""
-
-PAGE_WORK: Final = 30
-"""Dropping the chunks of a page of the index as a range costs as much as changing this many elements."""
 
 _EMPTY: Final = b"\0"
 _QUICKLIST: Final = b"\xff"

@@ -26,7 +26,8 @@ from itertools import repeat
 from typing import Final, Protocol, TypeAlias
 from zlib import crc32
 
-from respraft.keyspace.budget import LARGE_ROW_BYTES, SEEK_STEPS, SMALL_ROW_BYTES, WRITE_STEPS, RowBudget
+from respraft.costs import SEEK_STEPS, WRITE_STEPS
+from respraft.keyspace.budget import LARGE_ROW_BYTES, SMALL_ROW_BYTES, RowBudget
 from respraft.keyspace.record import PLACE_BYTES, placed, without_place
 from respraft.keyspace.row_cache import RowCache
 from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer

@@ -14,6 +14,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 from zlib import crc32
 
+from respraft.costs import NODE_BYTES_PER_WORK
 from respraft.keyspace import stream_nodes as nodes
 from respraft.keyspace.rows import Rows, end_of
 
@@ -22,9 +23,6 @@ SPAN_NODES_MIN: Final = 64
 
 SPAN_BYTES_MAX: Final = 2 << 20
 """XADD reads about so many bytes at most to make a span."""
-
-NODE_BYTES_PER_WORK: Final = 2 << 10
-"""Reading so many bytes of nodes costs as much as changing one element."""
 
 _SPANS: Final = b"s"
 _END: Final = end_of(_SPANS)

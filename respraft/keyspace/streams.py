@@ -14,6 +14,7 @@ import struct
 from collections.abc import Callable, Iterator
 from typing import ClassVar, Final
 
+from respraft.costs import NODE_BYTES_PER_WORK, NODE_WORK
 from respraft.keyspace import stream_nodes as nodes
 from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
@@ -21,15 +22,12 @@ from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows
 from respraft.keyspace.stream_groups import Group, all_groups, create_group, find_group
 from respraft.keyspace.stream_producers import Producers, find_producers
-from respraft.keyspace.stream_spans import NODE_BYTES_PER_WORK, SPAN_NODES_MIN, Spans, ends_span
+from respraft.keyspace.stream_spans import SPAN_NODES_MIN, Spans, ends_span
 
 LOWEST_ID: Final = bytes(16)
 """The id 0-0. No entry has it."""
 
 HIGHEST_ID: Final = b"\xff" * 16
-
-NODE_WORK: Final = 10
-"""Deleting a node costs as much as changing this many elements."""
 
 SINGLE_NODES_MAX: Final = 2
 """After so many nodes, trimming looks for all further ones at once."""

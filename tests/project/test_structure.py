@@ -19,6 +19,7 @@ TESTS: Final = sorted(
 LAYERS: Final = (
     "version",
     "compat",
+    "costs",
     "checksum",
     "exit_codes",
     "logs",

@@ -25,6 +25,7 @@ from respraft.replica.state_machine import (
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode
 from respraft.storage.state_interface import StateStore
+from tests.support.long_commands import entry_left
 
 INTERNAL_ERROR: Final = b"internal error"
 
@@ -112,7 +113,7 @@ class WatchedMachine(KeyspaceMachine):
             databases,
             [texts[place] for place in places],
             [replies[place] for place in places],
-            self._executor.budget.entry_left(),
+            entry_left(self._executor.budget),
         )
         return outcomes
 

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from respraft.engine.budget import Budget
 from respraft.engine.definition import Args
 from respraft.engine.effect_types import Effect
 from respraft.engine.state_machine import KeyspaceMachine
@@ -33,3 +34,8 @@ def apply_entry(
         replies[-1] = kept.reply
         effects += kept.effects
     return replies, effects
+
+
+def entry_left(budget: Budget) -> tuple[int, int]:
+    """Return the work and the bytes that the writes of the last entry have left."""
+    return budget.shared.work, budget.shared.bytes

@@ -19,8 +19,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
+from respraft.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.acl import User
-from respraft.engine.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
 from respraft.engine.glob import PatternMatcher

@@ -121,7 +121,7 @@ class Node:
     def apply(self, index, time_ms, commands):
         """Return the replies, and what the entry was charged."""
         outcomes = self.machine.apply(index, time_ms, commands, (), ())
-        load = self.machine._executor.budget.entry_load()
+        load = self.machine._executor.budget.shared.entry_load()
         self.machine.expire(index, time_ms)
         self.machine.commit({})
         return [encode(reply, RESP3) for reply in replies_of(outcomes)], load

@@ -15,7 +15,7 @@ from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.replies import RESP2, RESP3, encode_all
 from respraft.storage.state_memory import MemoryStateStore
-from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
 from tests.unit.commands.templates import expand
 
 EDGES = [sign * (1 << bits) + step for bits in (30, 53, 62, 63) for sign in (1, -1) for step in (-1, 0, 1)]
@@ -159,7 +159,7 @@ def transcript(level: int) -> Iterator[str]:
     for index, commands in enumerate(entries(level), 1):
         time_ms = 1_700_000_000_000 + 7 * index
         replies = machine.apply(index, time_ms, by_columns(commands), (), ())
-        charges = machine._executor.budget.entry_left(), machine._keyspace.written_bytes
+        charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         results = encode_all(replies, RESP2), encode_all(replies, RESP3), machine.commit({})
         rows = machine.digest().hex() if index % 20 == 0 else machine._keyspace.checksum_of_changes()

@@ -25,6 +25,7 @@ from respraft.resp.errors import wrong_type
 from respraft.resp.replies import RESP3, Reply, encode
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import entry_left
 from tests.unit.commands.keyspace import NOON_MS, Keyspace
 from tests.unit.commands.lines.families import FAMILIES
 
@@ -123,9 +124,7 @@ def test_locks_in_a_batch_have_the_replies_charges_and_rows_of_single_calls(
             machine.apply(2, NOON_MS, [[b"SET", b"expired", b"v", b"PX", b"1"]], [], [])
         replies = machine.apply(3, NOON_MS + 5, commands, [], reads)
         del replies[1 : 1 + len(reads)]
-        outcomes.append(
-            (replies, machine._executor.budget.entry_left(), machine.commit({}), machine.digest())
-        )
+        outcomes.append((replies, entry_left(machine._executor.budget), machine.commit({}), machine.digest()))
     assert outcomes[0] == outcomes[1]
 
 

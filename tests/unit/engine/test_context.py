@@ -177,7 +177,7 @@ def test_keys_are_bounded_work(context: Context) -> None:
     for number in range(10):
         context.set_string(b"%d" % number, b"1")
     context.budget.begin_read(is_script=False)
-    context.spend(READ_WORK_MAX - 19)
+    context.budget.spend(READ_WORK_MAX - 19)
     assert len(list(all_keys(context))) == 10
     with pytest.raises(ReplyError, match="too much work"):
         list(all_keys(context))

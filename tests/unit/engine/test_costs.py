@@ -6,8 +6,8 @@
 import pytest
 
 from respraft.compat import CURRENT
+from respraft.costs import PENDING_ELEMENTS
 from respraft.engine.budget import READ_WORK_MAX, TRANSACTION_WORK_MAX
-from respraft.engine.costs import PENDING_ELEMENTS
 from respraft.engine.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
@@ -73,16 +73,16 @@ def test_a_single_command_may_do_work_that_only_counts_in_transactions_and_scrip
 def test_a_single_read_may_do_such_work_too() -> None:
     budget = ContextSession().context.budget
     budget.compat = CURRENT
-    budget.begin_turn()
+    budget.shared.begin_turn()
     budget.begin_read(is_script=False)
-    budget.spend_more(READ_WORK_MAX + 1)
+    budget.spend(READ_WORK_MAX + 1, as_weight=True)
     budget.spend(10)
     budget.end_read()
-    assert not budget.turn_allows_read()
+    assert not budget.shared.turn_allows_read()
     budget.begin_read(is_script=False)
     budget.begin_nested(0)
     with pytest.raises(ReplyError, match="too much work"):
-        budget.spend_more(READ_WORK_MAX + 1)
+        budget.spend(READ_WORK_MAX + 1, as_weight=True)
 
 
 @pytest.mark.parametrize(

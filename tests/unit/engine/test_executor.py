@@ -35,7 +35,7 @@ ROUTES = {
 
 def write_then_fail(ctx, args):
     ctx.set_string(args[1], b"half")
-    ctx.spend(int(args[2]))
+    ctx.budget.spend(int(args[2]))
     raise ReplyError("ERR", "failed late")
 
 

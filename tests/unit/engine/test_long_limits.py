@@ -8,7 +8,6 @@ import pytest
 from respraft.commands.registry import KEYSPACE, KEYSPACE_COMMANDS, lookup
 from respraft.engine import budget as limits
 from respraft.engine import executor
-from respraft.engine.costs import RETURNING_DATA
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.multi import decode_transaction, encode_transaction, first_arguments, is_larger
 from respraft.engine.packed_effects import PackedEffects
@@ -181,10 +180,6 @@ def test_an_encoded_transaction_is_measured_exactly(count, first):
     assert first_arguments(command) == (commands[0][:3] if commands else [])
     assert not is_larger(command, count, arguments)
     assert is_larger(command, count - 1, arguments) and is_larger(command, count, arguments - 1)
-
-
-def test_each_command_that_keeps_its_limit_for_bytes_exists():
-    assert {definition.name for definition in KEYSPACE_COMMANDS} >= RETURNING_DATA
 
 
 # The journal of a worker.

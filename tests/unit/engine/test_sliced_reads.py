@@ -7,9 +7,9 @@ import pytest
 from respraft.commands import sorted_set_ranges
 from respraft.commands.cluster import slot_of
 from respraft.commands.registry import lookup
+from respraft.costs import READ_ELEMENT_BYTES
 from respraft.engine import budget, sliced_reads
 from respraft.engine.budget import ENTRY_READ_BYTES_MAX
-from respraft.engine.costs import READ_ELEMENT_BYTES
 from respraft.engine.effects import KEY_READS
 from respraft.engine.multi import encode_transaction
 from respraft.engine.observations import Observations

@@ -494,7 +494,7 @@ def test_replies_end_where_a_turn_has_enough(node: Node) -> None:
 def test_work_is_bounded_and_a_command_past_it_changes_nothing(store: StateStore) -> None:
     def toil(context: Context, args: list[bytes]) -> Reply:
         context.set_string(b"a", b"1")
-        context.spend(int(args[1]))
+        context.budget.spend(int(args[1]))
         return OK
 
     node = Node(store, row(b"TOIL", toil, arity=2))
@@ -504,7 +504,7 @@ def test_work_is_bounded_and_a_command_past_it_changes_nothing(store: StateStore
     assert node.run(f"TOIL {WRITE_WORK_MAX}", f"TOIL {WRITE_WORK_MAX}") == [OK, OK]
 
     def look(context: Context, args: list[bytes]) -> Reply:
-        context.spend(int(args[1]))
+        context.budget.spend(int(args[1]))
         return OK
 
     node = Node(store, row(b"LOOK", look, kind=Kind.READ, arity=2))

@@ -19,7 +19,7 @@ from respraft.resp.replies import RESP3, encode
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
 from tests.simulation.all_types import DATABASES, WORDS, draw_command
-from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
 from tests.support.small_limits import rows_soon
 from tests.unit.commands.test_stream_options import AHEAD, draw_lines
 from tests.unit.storage.by_hand import ByHand
@@ -117,7 +117,7 @@ class Twin:
             commands = by_columns(commands) if rng.random() < 0.5 else commands
         replies = machine.apply(index, time_ms, commands, [database] * len(commands), reads)
         of_reads = {place + before for before, (place, _, _) in enumerate(reads)}
-        charges = machine._executor.budget.entry_left(), machine._keyspace.written_bytes
+        charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         machine.commit({})
         machine._keyspace.check_tally()

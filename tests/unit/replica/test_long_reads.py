@@ -71,7 +71,6 @@ def one() -> Iterator[OneNode]:
         patch.setattr(budget, "READ_WORK_MAX", 100)
         patch.setattr(budget, "WRITE_WORK_MAX", 100)
         patch.setattr(budget, "ENTRY_READ_BYTES_MAX", 100 * budget.READ_ELEMENT_BYTES)
-        patch.setattr(budget, "SPARE_READ_BYTES", 20 * budget.READ_ELEMENT_BYTES)
         yield one
         assert not one.tasks
 
@@ -162,7 +161,8 @@ def test_a_worker_repeats_writes_with_their_revisions_and_random_numbers(one):
     assert one.replies("pipeline")[2:4] == one.replies("later")
 
 
-def test_the_cheap_reads_of_other_clients_in_the_entry_wait_for_no_worker(one):
+def test_the_cheap_reads_of_other_clients_in_the_entry_wait_for_no_worker(one, monkeypatch):
+    monkeypatch.setattr(budget, "ENTRY_READ_BYTES_MAX", 400 * budget.READ_ELEMENT_BYTES)
     one.send("long", "SET a 1", LONG, "SET a 2", settle=False)
     one.send("cheap", "SET b 1", "GET b", "SET b 2", settle=False)
     one.send("costly", "SREM big 000", LONG, "DEL big")

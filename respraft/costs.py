@@ -1,4 +1,4 @@
-"""All weights and exchange rates of the budget (`budget.py`).
+"""All weights and exchange rates of the budget (`engine/budget.py`).
 
 Work is counted in elements. A weight says for how many elements an operation counts. `work=` in a command's
 definition is the weight of one call. The weights are part of the replicated behaviour: a change needs a
@@ -42,19 +42,6 @@ KEPT_BYTES_PER_ELEMENT: Final = 16 << 10
 
 REPEATED_BYTES: Final = 64
 """Memory for each element of a result in which elements may repeat, besides their texts."""
-
-RETURNING_DATA: Final = frozenset(
-    b"""
-    GET GETRANGE SUBSTR GETSET GETDEL GETEX MGET LCS BITOP
-    HMGET HGETALL HKEYS HVALS HRANDFIELD HGETEX HGETDEL
-    LRANGE LPOP RPOP LMPOP BLMPOP SMEMBERS SPOP SRANDMEMBER
-    ZRANGE ZREVRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE ZRANGEBYLEX ZREVRANGEBYLEX
-    ZPOPMIN ZPOPMAX ZMPOP BZMPOP ZRANDMEMBER
-    XRANGE XREVRANGE XREAD XREADGROUP XPENDING XCLAIM XAUTOCLAIM XINFO|STREAM XINFO|GROUPS XINFO|CONSUMERS
-    DUMP RESTORE RESTORE-ASKING FUNCTION|RESTORE
-    """.split()
-)
-"""Commands that read data to return it, or that expand it (`Definition.returns_data`)."""
 
 # Weights of operations.
 
@@ -152,3 +139,26 @@ SPARSE_BYTES_PER_ELEMENT: Final = 10
 INFO_GROUP_ELEMENTS: Final = 12
 INFO_PENDING_ELEMENTS: Final = 2
 """The work of XINFO STREAM FULL for a group, and for a pending entry, besides one element for each."""
+
+ELEMENTS_PER_WORK: Final = 8
+"""Copying so many elements of a list costs as much as changing one."""
+
+CHANGE_WORK: Final = 15
+"""Removing elements from the middle of a chunk costs as much as changing this many elements."""
+
+PAGE_WORK: Final = 30
+"""Dropping the chunks of a page of the index as a range costs as much as changing this many elements."""
+
+NODE_WORK: Final = 10
+"""Deleting a node of a stream costs as much as changing this many elements."""
+
+NODE_BYTES_PER_WORK: Final = 2 << 10
+"""Reading so many bytes of nodes costs as much as changing one element."""
+
+DELETION_ELEMENTS: Final = 8
+"""The work of deleting an entry, besides finding its node."""
+
+SEEK_STEPS: Final = 16
+WRITE_STEPS: Final = 2
+"""For beginning an iteration over a collection, and for writing a row. Reading a row is one step, or more
+if it has a long key, which commands hash or match."""
