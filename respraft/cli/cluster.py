@@ -36,6 +36,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
+from respraft.cli.output import plural
 from respraft.config import SECTIONS, Config, ConfigError, loader
 from respraft.config.environment import VARIABLES
 from respraft.config.memory import default_bytes, host_bytes
@@ -188,7 +189,7 @@ class _Cluster:
 
     def start(self, configs: Sequence[Path], command: Sequence[str]) -> None:
         """Start all nodes, without waiting for them."""
-        _say(f"respraft: starting {self._plan.nodes} nodes in {self._plan.directory}")
+        _say(f"respraft: starting {plural(self._plan.nodes, 'node')} in {self._plan.directory}")
         for node_id, path in zip(self._plan.node_ids(), configs, strict=True):
             log_path = path.with_name("respraft.log")
             if log_path.exists() and log_path.stat().st_size > LOG_BYTES_MAX:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 from respraft.cli import settings
 from respraft.cli.connection_options import add_address, add_tool, address_words, names_server
-from respraft.cli.output import Failed, add_json, print_json, run_tool, say, warn
+from respraft.cli.output import Failed, add_json, plural, print_json, run_tool, say, warn
 from respraft.cli.parser import file_name
 from respraft.config import MIB, Config, ConfigError
 from respraft.exit_codes import EXIT_STORAGE_FAILED, EXIT_WRONG
@@ -278,7 +278,7 @@ def _verify(arguments: argparse.Namespace) -> None:
         print_json({"file": str(arguments.file), "valid": True, **origin, **content})
         return
     say(
-        f"{arguments.file} is complete and can be restored: {report.keys} keys of cluster "
+        f"{arguments.file} is complete and can be restored: {plural(report.keys, 'key')} of cluster "
         f"{manifest.cluster_id!r} as of {manifest.taken}, up to log entry {report.index}."
     )
 
@@ -292,12 +292,14 @@ def _export(arguments: argparse.Namespace) -> None:
         source = backup or reach_for_all_databases(servers)
         exported = _write_rdb(source, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
     tell = warn if arguments.file == STANDARD_STREAM else say
-    tell(f"Wrote {exported.keys} keys to {arguments.file}.")
+    tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
     tell(f"{exported.server} and later versions load it.")
     if exported.hashes_without_ttls:
-        tell(f"The fields of {exported.hashes_without_ttls} hashes no longer expire.")
+        tell(f"Hashes whose fields no longer expire: {exported.hashes_without_ttls}.")
     if exported.reduced_streams:
-        tell(f"{exported.reduced_streams} streams have lost what XADD IDMP, XCFGSET or XNACK has stored.")
+        tell(
+            f"Streams that have lost what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}."
+        )
 
 
 def _backup_file(arguments: argparse.Namespace) -> Path | None:

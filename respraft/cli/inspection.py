@@ -131,7 +131,8 @@ def _bigkeys(arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(document_of(survey, complete=not stopped))
         return 0
-    print(f"{survey.seen:,} keys{f' of {survey.total:,}, because you stopped this' if stopped else ''}\n")
+    seen = "1 key" if survey.seen == 1 else f"{survey.seen:,} keys"
+    print(f"{seen}{f' of {survey.total:,}, because you stopped this' if stopped else ''}\n")
     if survey.seen:
         Console(highlight=False).print(tables(survey))
     return 0

@@ -165,7 +165,7 @@ def test_a_backup_goes_to_standard_output_and_restore_reads_it(cluster: Cluster,
         [*program, "verify", "-"], cwd=REPOSITORY, input=backup.stdout, capture_output=True
     )
     assert ended.returncode == 0, ended.stderr
-    assert b"1 keys of cluster" in ended.stdout
+    assert b"1 key of cluster" in ended.stdout
 
 
 def test_a_backup_without_a_majority_must_be_asked_for(make_cluster: ClusterFactory, tmp_path: Path) -> None:
@@ -238,5 +238,5 @@ def test_a_node_makes_backups_by_itself_and_deletes_old_ones(
     first = eventually(own, what="the first backup")[0]
     eventually(lambda: len(own()) == 2 and first not in own(), what="the first one is deleted")
     assert cluster.stop(1) == 0
-    assert "1 keys of cluster 'test'" in done("verify", own()[-1])
+    assert "1 key of cluster 'test'" in done("verify", own()[-1])
     assert len(list(directory.iterdir())) == 3, "nothing incomplete is left, and other files stay"

@@ -157,7 +157,7 @@ def test_idempotent_ids_and_released_entries_are_copied(place: str, tmp_path: Pa
     with redis_server(tmp_path, program=REDIS_8) as loaded, raw(port_of(loaded)) as client:
         assert (contents(port_of(loaded)), client.execute_command(*add)) == (expected, first)
     (tmp_path / "old").mkdir()
-    assert "1 streams have lost" in done("export", "--for", "redis-7.0", place, tmp_path / "old/dump.rdb")
+    assert "XNACK has stored: 1." in done("export", "--for", "redis-7.0", place, tmp_path / "old/dump.rdb")
     with redis_server(tmp_path / "old") as loaded:
         assert loaded.xpending("k", "group")["consumers"] == [{"name": b"", "pending": 1}]
 

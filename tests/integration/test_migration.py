@@ -107,7 +107,7 @@ def test_a_backup_becomes_an_rdb_file(shared_cluster: Cluster, tmp_path: Path) -
     done("backup", address(shared_cluster, 1), tmp_path / "backup")
     assert "Redis 7.4 and later" in done("export", tmp_path / "backup", tmp_path / "newer.rdb")
     text = done("export", "--for", "redis-7.0", tmp_path / "backup", tmp_path / "dump.rdb")
-    assert text.splitlines()[2] == "The fields of 1 hashes no longer expire."
+    assert text.splitlines()[2] == "Hashes whose fields no longer expire: 1."
     with redis_server(tmp_path) as target:
         assert (target.get("key"), target.hgetall("hash")) == (b"value", {b"field": b"1"})
 
