@@ -36,7 +36,7 @@ LENGTHS: Final = {
     b"zset": "ZCARD",
     b"stream": "XLEN",
 }
-"""The command that returns the number of elements. For a string, these are its bytes."""
+"""The command that returns the number of elements. A string has its bytes, and another type one."""
 
 NO_EXPIRE_TIME: Final = -1
 
@@ -113,11 +113,15 @@ class Survey:
     def _look_at(self, names: list[bytes], database: int) -> None:
         """Count some keys. Those that have expired meanwhile are left out."""
         types = self._ask([("TYPE", name) for name in names])
-        known = [(name, kind) for name, kind in zip(names, types, strict=True) if kind in LENGTHS]
+        known = [
+            (name, kind)
+            for name, kind in zip(names, types, strict=True)
+            if isinstance(kind, bytes) and kind != b"none"
+        ]
         questions = [
             question
             for name, kind in known
-            for question in ((LENGTHS[kind], name), ("MEMORY", "USAGE", name), ("PTTL", name))
+            for question in ((LENGTHS.get(kind, "EXISTS"), name), ("MEMORY", "USAGE", name), ("PTTL", name))
         ]
         answers = iter(self._ask(questions))
         for name, kind in known:

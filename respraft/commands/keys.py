@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from respraft.commands.types.table import TYPES
 from respraft.engine.arguments import parse_database
 from respraft.engine.context import Context
 from respraft.engine.definition import ALL, DENY_OOM, DRAWS, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
@@ -17,26 +18,12 @@ from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_k
 from respraft.engine.numbers import parse_int64
 from respraft.keyspace.cursors import short_page
 from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import DATABASES, HASH, LIST, SET, SORTED_SET, STREAM, STRING
+from respraft.keyspace.record import DATABASES
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.rdb.primitives import as_integer
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error
 from respraft.resp.replies import OK, SimpleString
-
-TYPE_NAMES: Final = {
-    STRING: "string",
-    HASH: "hash",
-    LIST: "list",
-    SET: "set",
-    SORTED_SET: "zset",
-    STREAM: "stream",
-}
-"""The names of types in TYPE and SCAN."""
-
-_NO_TYPE: Final = SimpleString("none")
-_TYPES: Final = {kind: SimpleString(name) for kind, name in TYPE_NAMES.items()}
-
 
 SCAN_COUNT: Final = 10
 """Keys that SCAN looks at by default, as in Redis."""
@@ -84,7 +71,7 @@ def exists(ctx: Context, args: list[bytes]) -> int:
 def type_(ctx: Context, args: list[bytes]) -> SimpleString:
     """Return the type of a key."""
     record = ctx.find(args[1])
-    return _NO_TYPE if record is None else _TYPES[record.type]
+    return SimpleString("none" if record is None else TYPES[record.type].name)
 
 
 @command("RENAME", arity=3, flags=WRITE, keys=FIRST_TWO, work=3)
@@ -313,4 +300,4 @@ def _parse_scan_options(ctx: Context, args: list[bytes], start: int) -> tuple[by
 
 def _has_type(ctx: Context, key: bytes, name: str) -> bool:
     record = ctx.find(key)
-    return record is not None and TYPE_NAMES[record.type] == name
+    return record is not None and TYPES[record.type].name == name

@@ -25,7 +25,10 @@ EXPIRED_EVENT: Final = 1 << 7
 DATABASE_CHANGED: Final = 1 << 8
 """All keys of a database may have changed (FLUSHDB, SWAPDB). Redis has no notification for that."""
 
-ALL_EFFECTS: Final = (1 << 9) - 1
+MODULE_EVENT: Final = 1 << 17
+"""For the data types that Redis has in modules."""
+
+ALL_EFFECTS: Final = (1 << 9) - 1 | MODULE_EVENT
 """All that can happen to keys."""
 
 MESSAGE: Final = 1 << 9

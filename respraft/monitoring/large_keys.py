@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from respraft.commands.keys import TYPE_NAMES
+from respraft.commands.types.table import TYPES
 from respraft.config import ClientConfig
 from respraft.engine.key_stats import KEYS_MAX, NO_LIMIT, Extent, LargeCollections
 from respraft.server.commands.info import human
@@ -79,7 +79,7 @@ def _warn(database: int, key: bytes, extent: Extent) -> None:
         "the %s %s in database %d is large: %s elements%s. Perhaps no program removes its "
         "elements. If the collection should be so large, raise client.large_collection_elements and "
         "client.large_collection_bytes",
-        TYPE_NAMES[extent.type],
+        TYPES[extent.type].name,
         repr(key[:KEY_BYTES_SHOWN])[1:],
         database,
         f"{extent.elements:,}",

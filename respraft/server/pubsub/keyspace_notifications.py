@@ -9,37 +9,25 @@ After SET k v in database 0, subscribers get
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from respraft.commands.types.table import TYPES
 from respraft.config import ClientConfig
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import (
     EXPIRED_EVENT,
     GENERIC_EVENT,
-    HASH_EVENT,
-    LIST_EVENT,
     MESSAGE,
+    MODULE_EVENT,
     NEW_EVENT,
-    SET_EVENT,
     SETTINGS_CHANGED,
-    SORTED_SET_EVENT,
-    STREAM_EVENT,
-    STRING_EVENT,
 )
 from respraft.node.interface import EffectReceiver
 from respraft.server.runtime.effect_queue import EffectQueue
 
-KINDS: Final = {
-    "g": GENERIC_EVENT,
-    "$": STRING_EVENT,
-    "l": LIST_EVENT,
-    "s": SET_EVENT,
-    "h": HASH_EVENT,
-    "z": SORTED_SET_EVENT,
-    "x": EXPIRED_EVENT,
-    "e": 0,  # Keys are never evicted.
-    "t": STREAM_EVENT,
-    "d": 0,  # There are no modules.
-    "n": NEW_EVENT,
+_EVENTS: Final = {"g": GENERIC_EVENT, "x": EXPIRED_EVENT, "d": MODULE_EVENT, "n": NEW_EVENT} | {
+    each.letter: each.event for each in TYPES.values()
 }
+
+KINDS: Final = {letter: _EVENTS.get(letter, 0) for letter in "g$lshzxetdn"}  # No key is ever evicted: e.
 """What each letter of the setting asks for, in the order in which Redis shows the letters."""
 
 ALL: Final = "g$lshzxetd"

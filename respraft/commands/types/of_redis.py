@@ -1,0 +1,252 @@
+"""The data types of Redis 7.4."""
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import ClassVar, Final, TypeVar
+
+from respraft.commands.types.data_type import DataType
+from respraft.commands.types.stream_dump import create_stream, describe_stream, read_stream
+from respraft.costs import RESTORED_TTL_ELEMENTS
+from respraft.engine.context import Context
+from respraft.engine.effects import (
+    HASH_EVENT,
+    LIST_EVENT,
+    SET_EVENT,
+    SORTED_SET_EVENT,
+    STREAM_EVENT,
+    STRING_EVENT,
+)
+from respraft.keyspace.hashes import Hash
+from respraft.keyspace.lists import List
+from respraft.keyspace.member_rows import LISTPACK_MAX
+from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
+from respraft.keyspace.record import HASH, LIST, NEVER, SET, SORTED_SET, STREAM, STRING, Record
+from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Rows
+from respraft.keyspace.sets import Set
+from respraft.keyspace.sorted_sets import SortedSet
+from respraft.keyspace.streams import Stream
+from respraft.keyspace.strings import length_of
+from respraft.rdb import streams, values
+from respraft.rdb.primitives import as_integer, encode_length, encode_string
+from respraft.rdb.values import Form, Value
+from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, holds, is_valkey
+
+EMBEDDED_BYTES_MAX: Final = 44
+"""The longest string that Redis reports as `embstr`."""
+
+WHOLE_MAX: Final = 10_000
+PART_ELEMENTS: Final = 1000
+"""An export encodes a collection at once up to the first number of elements, and a larger one in parts."""
+
+_STREAM_VERSIONS: Final = {streams.FORM_8_6: REDIS_8_6, streams.FORM_8_8: REDIS_8_8}
+
+_Element = TypeVar("_Element")
+
+
+def _forms(name: str) -> set[int]:
+    return {form for form in Form if form.name.startswith(name)}
+
+
+def _in_parts(
+    form: Form, count: int, elements: Iterable[_Element], encode: Callable[[_Element], bytes]
+) -> Iterator[bytes]:
+    yield bytes((form,)) + encode_length(count)
+    rest = iter(elements)
+    while part := b"".join(map(encode, islice(rest, PART_ELEMENTS))):
+        yield part
+
+
+class StringType(DataType):
+    number, name, forms, letter, event = STRING, "string", _forms("STRING"), "$", STRING_EVENT
+
+    def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
+        if as_integer(record.value) is not None and not record.reference:
+            return b"int"
+        return b"embstr" if length_of(record) <= EMBEDDED_BYTES_MAX else b"raw"
+
+    def size(self, ctx: Context, key: bytes, record: Record) -> int:
+        return length_of(record)
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        return values.encode_text(ctx.get_string(key) or b"")
+
+    def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
+        ctx.set_string(key, value.elements[0])
+
+
+class ListType(DataType):
+    number, name, forms, letter, event = LIST, "list", _forms("LIST"), "l", LIST_EVENT
+
+    def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
+        return ctx.open(List, key).encoding if ctx.compat.listpacks else b"quicklist"  # Opening is a charge.
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        found = ctx.open(List, key)
+        ctx.budget.spend(len(found))
+        return values.encode_list(found.elements(), ctx.data.settings.list_max_listpack_size)
+
+    def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
+        new = ctx.open(List, key)
+        new.fill(list(value.elements))
+        ctx.save(key, new)
+
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        if record.reference and len(found := ctx.open(List, key)) > WHOLE_MAX:
+            return _in_parts(Form.LIST, len(found), found.elements(), encode_string)
+        return super().export(ctx, key, record, version)
+
+
+class _MembersType(DataType):
+    """A large value has one row for each element."""
+
+    collection: ClassVar[type[Hash] | type[Set] | type[SortedSet]]
+
+    def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
+        return ctx.open(self.collection, key).encoding
+
+    def size(self, ctx: Context, key: bytes, record: Record) -> int:
+        if not record.reference:
+            return len(record.value)
+        found = ctx.open(self.collection, key)
+        return len(record.value) + found.size + ROW_OVERHEAD_BYTES * len(found)
+
+
+class SetType(_MembersType):
+    number, name, forms, letter, event, collection = SET, "set", _forms("SET"), "s", SET_EVENT, Set
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        found = ctx.open(Set, key)
+        ctx.budget.spend(len(found))
+        return values.encode_set(list(found.members()), integers=found.encoding == b"intset")
+
+    def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
+        new = ctx.open(Set, key)
+        if ctx.compat.changes_in_bulk:
+            new.fill(list(value.elements), b"listpack" if form == Form.SET_LISTPACK else b"intset")
+        else:
+            for member in value.elements:
+                new.add(member)
+        ctx.save(key, new)
+
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        if record.reference and len(found := ctx.open(Set, key)) > WHOLE_MAX:
+            return _in_parts(Form.SET, len(found), found.members(), encode_string)
+        return super().export(ctx, key, record, version)
+
+
+class HashType(_MembersType):
+    number, name, forms, letter, event, collection = HASH, "hash", _forms("HASH"), "h", HASH_EVENT, Hash
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        found = ctx.open(Hash, key)
+        ctx.budget.spend(len(found))
+        if found.first_expiry != NEVER and version >= REDIS_7_4:
+            ctx.budget.spend(len(found))
+            return b"".join(self._with_ttls(ctx, found, version))
+        packed = found.encoding != b"hashtable" and found.first_expiry == NEVER
+        return values.encode_hash(list(found.items()), packed=packed)
+
+    def _with_ttls(self, ctx: Context, found: Hash, version: int) -> Iterator[bytes]:
+        unix_ms = ctx.unix_time.from_log
+        timed = ((field, value, unix_ms(found.expire_at(field))) for field, value in found.items())
+        if found.encoding == b"listpackex" and len(found) <= LISTPACK_MAX and not is_valkey(version):
+            return iter([values.encode_packed_fields(timed)])
+        return values.hash_parts(timed, len(found), unix_ms(found.first_expiry), version)
+
+    def has_expired(self, ctx: Context, value: Value) -> bool:
+        times = value.expire_times
+        return bool(times) and all(times) and ctx.has_passed(ctx.unix_time.to_log(max(times)))
+
+    def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
+        new, pairs = ctx.open(Hash, key), zip(value.elements[::2], value.elements[1::2], strict=True)
+        if value.expire_times:
+            fields: dict[bytes, bytes] = {}
+            expiries: dict[bytes, int] = {}
+            for (field, content), unix_ms in zip(pairs, value.expire_times, strict=True):
+                expire_at = ctx.unix_time.to_log(unix_ms)
+                if not ctx.has_passed(expire_at):
+                    expiries[field] = expire_at
+                if not ctx.has_passed(expire_at) or not unix_ms:
+                    fields[field] = content
+            ctx.budget.spend(RESTORED_TTL_ELEMENTS * len(expiries))
+            new.fill_with_ttls(fields, expiries)
+        elif ctx.compat.changes_in_bulk:
+            new.fill(list(value.elements))
+        else:
+            for field, content in pairs:
+                new.put(field, content)
+        ctx.save(key, new)
+
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        found = ctx.open(Hash, key)
+        if version >= REDIS_7_4 and found.first_expiry != NEVER:
+            return self._with_ttls(ctx, found, version)
+        if record.reference and len(found) > WHOLE_MAX:
+            return _in_parts(
+                Form.HASH, len(found), found.items(), lambda pair: b"".join(map(encode_string, pair))
+            )
+        return super().export(ctx, key, record, version)
+
+    def exported_as(self, ctx: Context, key: bytes, newest: int) -> tuple[int, bool]:
+        has_ttls = ctx.open(Hash, key).first_expiry != NEVER
+        if not has_ttls or newest < REDIS_7_4:
+            return REDIS_7_0, has_ttls
+        return VALKEY_9 if is_valkey(newest) else REDIS_7_4, False
+
+
+class SortedSetType(_MembersType):
+    number, name, forms, letter, event = SORTED_SET, "zset", _forms("SORTED_SET"), "z", SORTED_SET_EVENT
+    collection = SortedSet
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        found = ctx.open(SortedSet, key)
+        ctx.budget.spend(len(found))
+        entries = [(entry[SCORE_BYTES:], decode_score(entry)) for entry in found.entries()]
+        packed = found.encoding == b"listpack"
+        return values.encode_sorted_set(entries, packed=packed, shortest=ctx.compat.redis_7_4)
+
+    def restore(self, ctx: Context, key: bytes, value: Value, form: int) -> None:
+        new = ctx.open(SortedSet, key)
+        new.fill(
+            [encode_score(score) + name for name, score in zip(value.elements, value.scores, strict=True)]
+        )
+        ctx.save(key, new)
+
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        def encode(entry: bytes) -> bytes:
+            return encode_string(entry[SCORE_BYTES:]) + values.encode_score(decode_score(entry))
+
+        if record.reference and len(found := ctx.open(SortedSet, key)) > WHOLE_MAX:
+            return _in_parts(Form.SORTED_SET, len(found), found.entries(), encode)
+        return super().export(ctx, key, record, version)
+
+
+class StreamType(DataType):
+    number, name, forms, letter, event = STREAM, "stream", streams.FORMS, "t", STREAM_EVENT
+
+    def encoding(self, ctx: Context, key: bytes, record: Record) -> bytes:
+        return b"stream"
+
+    def _maps(self, ctx: Context, collection: int) -> list[Rows]:
+        return [
+            ctx.data.rows(collection),
+            *([ctx.data.orders(collection)] if ctx.compat.weighs_groups else []),
+        ]
+
+    def dump(self, ctx: Context, key: bytes, version: int) -> bytes:
+        return streams.encode_stream(streams.reduce_stream(read_stream(ctx, key), version))
+
+    def restore(self, ctx: Context, key: bytes, value: streams.StreamValue, form: int) -> None:
+        create_stream(ctx, key, value)
+
+    def export(self, ctx: Context, key: bytes, record: Record, version: int) -> Iterator[bytes]:
+        found = ctx.open(Stream, key)
+        nodes = (streams.StreamNode(*run) for run in found.runs())
+        rest = streams.reduce_stream(describe_stream(ctx, found, []), version)
+        return streams.stream_parts(rest, found.nodes, nodes, keeps_active=version > REDIS_7_0)
+
+    def exported_as(self, ctx: Context, key: bytes, newest: int) -> tuple[int, bool]:
+        whole = describe_stream(ctx, ctx.open(Stream, key), [])
+        kept = streams.form_of_stream(streams.reduce_stream(whole, newest))
+        loses = not holds(newest, _STREAM_VERSIONS.get(streams.form_of_stream(whole), 0))
+        return _STREAM_VERSIONS.get(kept, REDIS_7_0), loses
