@@ -94,7 +94,7 @@ class _NewerRedis(_Level2):
         self.scripts_have_server: Final = level >= 3
         """In scripts and functions, `server` is another name of `redis`."""
         self.scripts_call_info: Final = level >= 3
-        """Scripts can call INFO server (`engine/script_commands.py`)."""
+        """Scripts can call INFO server (`engine/scripts/commands.py`)."""
 
 
 class _Level3(_NewerRedis):

@@ -3,8 +3,8 @@
 import itertools
 from typing import Final
 
-from respraft.engine.definition import Definition
-from respraft.engine.documentation import group, published, summary, syntax
+from respraft.engine.catalog.definition import Definition
+from respraft.engine.catalog.documentation import group, published, summary, syntax
 from respraft.server.commands.table import COMMANDS
 from tools.markdown import link, table
 from tools.published import OF_REDIS_8

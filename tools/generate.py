@@ -1,7 +1,8 @@
 """Write the files that are derived from the code, or from Redis: `make generate`.
 
-conf/respraft.toml and docs/respraft.1 are generated as a whole. So is respraft/engine/redis_commands.json, if
-the reference servers are installed. The pages in docs/ are written by hand, except for two kinds of marks:
+conf/respraft.toml and docs/respraft.1 are generated as a whole. So is
+respraft/engine/catalog/redis_commands.json, if the reference servers are installed. The pages in docs/ are
+written by hand, except for two kinds of marks:
 
     <!-- NAME -->             A block. NAME is in `_BLOCKS`, or is the path of a program that the page shows.
     <!-- /NAME -->
@@ -20,7 +21,7 @@ from typing import Final
 
 from respraft.config import SECTIONS
 from respraft.config.printing import example
-from respraft.engine.documentation import PUBLISHED_PATH
+from respraft.engine.catalog.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
 from tools.library_reference import library_reference
 from tools.man_page import man_page

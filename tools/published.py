@@ -1,4 +1,5 @@
-"""Make respraft/engine/redis_commands.json: what Redis publishes about its commands, one command a line.
+"""Make respraft/engine/catalog/redis_commands.json: what Redis publishes about its commands, one command a
+line.
 
 The facts come from a running Redis 7.4 (COMMAND and COMMAND DOCS), and those below feature level 3 from Redis
 7.0. The commands of OF_REDIS_8 and the options of NEWER_OPTIONS come from Redis 8.8, and the other newer

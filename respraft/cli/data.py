@@ -297,9 +297,7 @@ def _export(arguments: argparse.Namespace) -> None:
     if exported.hashes_without_ttls:
         tell(f"Hashes whose fields no longer expire: {exported.hashes_without_ttls}.")
     if exported.reduced_streams:
-        tell(
-            f"Streams that have lost what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}."
-        )
+        tell(f"Streams that lose what XADD IDMP, XCFGSET or XNACK has stored: {exported.reduced_streams}.")
 
 
 def _backup_file(arguments: argparse.Namespace) -> Path | None:

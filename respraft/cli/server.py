@@ -30,8 +30,8 @@ from respraft.config import MIB, Config, ConfigError, parse_address
 from respraft.config.memory import fitted, host_bytes, is_small, shortage
 from respraft.config.open_files import raise_limit, shares, with_room_for_clients
 from respraft.config.secrets import read_password
+from respraft.engine.catalog.documentation import published
 from respraft.engine.command_stats import Meter
-from respraft.engine.documentation import published
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
 from respraft.lua.arithmetic import fingerprint
@@ -75,7 +75,7 @@ DRAIN_S: Final = 5.0
 """How long a stopping node waits for the commands in flight."""
 
 LAST_JOBS_S: Final = 2.0
-"""After `node.drain_ms`, how long workers can still report the jobs that they have taken."""
+"""After `node.drain_ms`, how long consumers can still report the jobs that they have taken."""
 
 _AGAIN: Final = -1
 """In place of an exit status: the process starts again."""
@@ -224,7 +224,7 @@ async def _run(
 
 
 async def _serve_on(server: Server, seconds: float, hurry: asyncio.Event) -> None:
-    """Serve while load balancers take this node out, and then while workers finish their jobs."""
+    """Serve while load balancers take this node out, and then while consumers finish their jobs."""
     _log.info("serving clients for another %g s (node.drain_ms). A second SIGTERM ends that", seconds)
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(hurry.wait(), seconds)

@@ -14,7 +14,7 @@ from typing import Final
 
 from respraft.cli.entry_time import written_at
 from respraft.config import Config, ConfigError
-from respraft.engine.acl_users import original
+from respraft.engine.acl.users import original
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.raft.message import KIND_CONFIGURATION, Entry

@@ -15,7 +15,7 @@ from respraft.config.values import MIB
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.logs import printable
 from respraft.net.client import Server, ServerFailed
-from respraft.server.stats.diagnosis import Verdict, end_of_log, judge, level_of
+from respraft.server.stats.diagnosis import Diagnosis, end_of_log, judge, level_of
 from respraft.server.stats.node_view import NodeView
 
 GIB: Final = 1024 * MIB
@@ -48,7 +48,7 @@ def table_of(nodes: Sequence[NodeView]) -> Table:
     return table
 
 
-def picture(nodes: Sequence[NodeView], verdict: Verdict) -> Group:
+def picture(nodes: Sequence[NodeView], verdict: Diagnosis) -> Group:
     """Return what the operator sees: first what is wrong and what to do, then the details."""
     colour = "red" if not verdict.works else "yellow" if verdict.findings else "green"
     parts: list[RenderableType] = [f"[{colour}]{verdict.headline}[/]"]
@@ -78,7 +78,7 @@ def _text(text: str) -> Text:
     return Text(printable(text))
 
 
-def document_of(nodes: Sequence[NodeView], verdict: Verdict) -> dict[str, object]:
+def document_of(nodes: Sequence[NodeView], verdict: Diagnosis) -> dict[str, object]:
     """Return the result of `--json`. docs/tools.md promises its fields."""
     last_index = end_of_log(nodes)
     leaders = [node.id for node in nodes if node.role == "leader" and node.takes_part]
@@ -118,7 +118,7 @@ def _member_of(node: NodeView, last_index: int) -> dict[str, object]:
     }
 
 
-def _is_healthy(verdict: Verdict) -> bool:
+def _is_healthy(verdict: Diagnosis) -> bool:
     return verdict.works and not verdict.findings
 
 

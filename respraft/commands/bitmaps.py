@@ -7,8 +7,7 @@ from typing import Final, NamedTuple
 
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.costs import COUNTED_BITS_PER_ELEMENT
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -19,8 +18,9 @@ from respraft.engine.definition import (
     KeyRange,
     command,
 )
+from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, STRING_EVENT
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, syntax_error
 
 _OPERATIONS: Final[dict[bytes, Callable[[int, int], int]]] = {b"AND": and_, b"OR": or_, b"XOR": xor}

@@ -4,11 +4,11 @@ from binascii import crc_hqx
 from functools import partial
 from typing import Final
 
-from respraft.engine.arguments import parse_from
+from respraft.engine.catalog.definition import STALE, Args, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.definition import STALE, Args, Kind, command
-from respraft.engine.numbers import parse_int64
-from respraft.engine.sliced_reads import read_keys
+from respraft.engine.long.sliced_reads import read_keys
+from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError
 
 SLOTS: Final = 16_384

@@ -4,8 +4,8 @@ A node without a leader answers them, like local commands. They do not use the c
 run between the reads and writes of a pipeline without splitting it.
 """
 
+from respraft.engine.catalog.definition import FAST, LOADING, STALE, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.definition import FAST, LOADING, STALE, Kind, command
 from respraft.resp.errors import wrong_arity
 from respraft.resp.replies import PONG, Reply
 

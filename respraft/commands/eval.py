@@ -16,9 +16,7 @@ from hashlib import sha1
 from typing import Final
 
 from respraft.costs import LONG_CODE_BYTES
-from respraft.engine.charges import charged_help, spend_on_code
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     CALLS,
     LOADING,
     MOVABLE_KEYS,
@@ -32,8 +30,10 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.charges import charged_help, spend_on_code
+from respraft.engine.context import Context
 from respraft.engine.executor import CallingContext
-from respraft.engine.scripting import number_of_keys
+from respraft.engine.scripts.scripting import number_of_keys
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply
 

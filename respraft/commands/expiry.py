@@ -7,10 +7,10 @@ command's time, and a Unix time is converted. A key has expired once its expire 
 from collections.abc import Collection
 from typing import Final, Protocol
 
+from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
-from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT
-from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.keyspace.unix_time import UnixTime
 from respraft.resp.errors import ReplyError, invalid_expire_time, quoted, syntax_error

@@ -19,10 +19,10 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from respraft.commands.expiry import TIME_UNITS, expiry_of_option, holds, parse_conditions, parse_options
-from respraft.engine.arguments import parse_database
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.effects import PLACE_BITS
-from respraft.engine.numbers import (
+from respraft.engine.parsing.arguments import parse_database
+from respraft.engine.parsing.numbers import (
     INT64_MAX,
     INT64_MIN,
     add_long_doubles,

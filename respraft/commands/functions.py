@@ -13,9 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from respraft.costs import DUMPED_LIBRARY_STEPS, LIBRARY_STEPS
-from respraft.engine.charges import charged_help, spend_on_code, touch_payload
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALLOW_BUSY,
     CALLS,
     DENY_OOM,
@@ -33,10 +31,12 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.charges import charged_help, spend_on_code, touch_payload
+from respraft.engine.context import Context
 from respraft.engine.executor import CallingContext
-from respraft.engine.glob import compile_glob
-from respraft.engine.numbers import parse_int64
-from respraft.engine.scripting import decode_function, function_key, may_write_error
+from respraft.engine.parsing.glob import compile_glob
+from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.scripts.scripting import decode_function, function_key, may_write_error
 from respraft.keyspace.system_tables import SystemTable
 from respraft.lua.functions import library_name, not_loadable
 from respraft.rdb.dump import seal, unseal

@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 
 from respraft.commands.sorted_sets import store, zadd
 from respraft.costs import AREA_ELEMENTS
+from respraft.engine.catalog.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FIRST, FIRST_TWO, READONLY, WRITE, Args, command
-from respraft.engine.numbers import format_long_double, parse_double, parse_int64
+from respraft.engine.parsing.numbers import format_long_double, parse_double, parse_int64
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error

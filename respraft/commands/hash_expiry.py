@@ -17,11 +17,20 @@ from respraft.commands.expiry import (
     parse_options,
     to_seconds,
 )
-from respraft.engine.arguments import parse_from
+from respraft.engine.catalog.definition import (
+    DENY_OOM,
+    FAST,
+    FIRST,
+    READONLY,
+    RETURNS_DATA,
+    WRITE,
+    Args,
+    command,
+)
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, READONLY, RETURNS_DATA, WRITE, Args, command
 from respraft.engine.effects import HASH_EVENT
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import NO_EXPIRE_TIME
 from respraft.rdb.primitives import as_integer

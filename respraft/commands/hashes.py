@@ -10,9 +10,7 @@ from typing import Final
 
 from respraft.commands.keys import remove_all, scan_elements
 from respraft.costs import FLOAT_ELEMENTS, PACKED_PER_ELEMENT
-from respraft.engine.charges import spend_on_digits, spend_on_draws
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DENY_OOM,
     DRAWS,
     FAST,
@@ -23,8 +21,11 @@ from respraft.engine.definition import (
     Args,
     command,
 )
+from respraft.engine.charges import spend_on_digits, spend_on_draws
+from respraft.engine.context import Context
 from respraft.engine.effects import HASH_EVENT
-from respraft.engine.numbers import (
+from respraft.engine.long.sliced_reads import read_all
+from respraft.engine.parsing.numbers import (
     INT64_MAX,
     INT64_MIN,
     add_long_doubles,
@@ -34,7 +35,6 @@ from respraft.engine.numbers import (
     parse_long_double,
 )
 from respraft.engine.sampling import draw
-from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.hashes import Hash
 from respraft.resp.errors import ReplyError, syntax_error, would_overflow, wrong_arity
 from respraft.resp.large_replies import Array

@@ -20,8 +20,7 @@ from typing import Final
 
 from respraft.commands.strings import STRING_BYTES_MAX
 from respraft.costs import HASHED_BYTES_PER_STEP, SPARSE_BYTES_PER_ELEMENT
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ADMIN,
     ALL,
     DENY_OOM,
@@ -34,6 +33,7 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
+from respraft.engine.context import Context
 from respraft.engine.effects import STRING_EVENT
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, Reply, SimpleString

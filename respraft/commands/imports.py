@@ -9,12 +9,12 @@ RAFT.IMPORT END 8388608                           ->  OK
 from collections.abc import Callable
 from typing import Any, Final
 
+from respraft.engine.catalog.definition import ADMIN, CALLS, LOADING, NO_SCRIPT, STALE, Args, Function, Kind
+from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
-from respraft.engine.definition import ADMIN, CALLS, LOADING, NO_SCRIPT, STALE, Args, Function, Kind
-from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.imports import LEASE_MS
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, SimpleString

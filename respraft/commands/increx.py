@@ -10,12 +10,12 @@ from typing import Final, NamedTuple, TypeAlias
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, remove_ttl
 from respraft.costs import FLOAT_ELEMENTS
-from respraft.engine.arguments import parse_from
+from respraft.engine.catalog.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.charges import spend_on_digits
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.effects import STRING_EVENT
-from respraft.engine.numbers import (
+from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.numbers import (
     INT64_MAX,
     INT64_MIN,
     LONG_DOUBLE_MAX,

@@ -11,12 +11,12 @@ import re
 from typing import Final, NamedTuple
 
 from respraft.compat import Compat
-from respraft.engine.acl import changed, load_user, stored_form, unreadable_error
+from respraft.engine.acl.rules import changed, load_user, stored_form, unreadable_error
+from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
 from respraft.engine.disk_full import LASTS_MS
 from respraft.engine.effects import SETTINGS_CHANGED, USERS_CHANGED
-from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.settings import DEFAULTS, LONG_TIMEOUT, OF_LISTPACKS
 from respraft.resp.errors import ReplyError, quoted
 from respraft.resp.replies import OK, SimpleString

@@ -9,13 +9,23 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from respraft.commands.types.table import TYPES
-from respraft.engine.arguments import parse_database
+from respraft.engine.catalog.definition import (
+    ALL,
+    DENY_OOM,
+    DRAWS,
+    FAST,
+    FIRST,
+    FIRST_TWO,
+    READONLY,
+    WRITE,
+    command,
+)
 from respraft.engine.context import Context
-from respraft.engine.definition import ALL, DENY_OOM, DRAWS, FAST, FIRST, FIRST_TWO, READONLY, WRITE, command
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
-from respraft.engine.glob import compile_filter, compile_glob
 from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_keys
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.arguments import parse_database
+from respraft.engine.parsing.glob import compile_filter, compile_glob
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.cursors import short_page
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import DATABASES

@@ -3,15 +3,8 @@
 from typing import Final
 
 from respraft.costs import FRONT_ELEMENTS
-from respraft.engine.arguments import (
-    parse_from,
-    parse_pop_count,
-    parse_pop_options,
-    slice_of,
-)
 from respraft.engine.blocking import check_seconds, waits_for
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALL_BUT_LAST,
     BLOCKING,
     DENY_OOM,
@@ -27,9 +20,16 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.context import Context
 from respraft.engine.effects import LIST_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64, parse_int64_within
-from respraft.engine.sliced_reads import read_all
+from respraft.engine.long.sliced_reads import read_all
+from respraft.engine.parsing.arguments import (
+    parse_from,
+    parse_pop_count,
+    parse_pop_options,
+    slice_of,
+)
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64, parse_int64_within
 from respraft.keyspace.lists import CHUNK_ELEMENTS_MAX, List, Spend, spend_nothing
 from respraft.keyspace.record import LIST
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error, wrong_arity

@@ -5,10 +5,7 @@ from typing import Any, Final
 from respraft.commands.types.data_type import DataType
 from respraft.commands.types.table import TYPES, type_of_payload
 from respraft.costs import RESTORED_ELEMENTS
-from respraft.engine.arguments import parse_database
-from respraft.engine.charges import charged_help
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ASKING,
     DENY_OOM,
     FAST,
@@ -23,11 +20,14 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
+from respraft.engine.charges import charged_help
+from respraft.engine.context import Context
 from respraft.engine.effects import (
     DATABASE_CHANGED,
     GENERIC_EVENT,
 )
-from respraft.engine.numbers import parse_int32, parse_int64
+from respraft.engine.parsing.arguments import parse_database
+from respraft.engine.parsing.numbers import parse_int32, parse_int64
 from respraft.keyspace.record import (
     DATABASES,
     NO_EXPIRE_TIME,

@@ -1,7 +1,7 @@
 """PUBLISH and SPUBLISH: messages go through the log, so all subscribers get them in one order."""
 
+from respraft.engine.catalog.definition import FAST, FIRST, LOADING, PUBSUB, STALE, Args, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.definition import FAST, FIRST, LOADING, PUBSUB, STALE, Args, Kind, command
 from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
 from respraft.resp.local_count import LocalCount
 

@@ -19,12 +19,12 @@ that remembers the highest token refuses every older holder.
 """
 
 from respraft.costs import ONCE_STEPS
+from respraft.engine.catalog.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
+from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.context import Context
-from respraft.engine.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
-from respraft.engine.documentation import argument, own_command
 from respraft.engine.executor import CallingContext
-from respraft.engine.numbers import parse_int64
 from respraft.engine.once import run_once
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.revisions import holds, revision_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply

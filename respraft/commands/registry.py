@@ -35,8 +35,8 @@ from respraft.commands import (
     strings,
 )
 from respraft.commands import eval as eval_commands
-from respraft.engine.definition import defined_in
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import defined_in
+from respraft.engine.catalog.table import CommandTable
 
 KEYSPACE_COMMANDS: Final = defined_in(
     strings,

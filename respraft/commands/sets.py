@@ -6,10 +6,7 @@ from typing import Final
 
 from respraft.commands.keys import remove_all, scan_elements
 from respraft.costs import PACKED_PER_ELEMENT
-from respraft.engine.arguments import parse_from, parse_pop_count
-from respraft.engine.charges import spend_on_draws, spend_on_pops
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALL,
     DENY_OOM,
     DRAWS,
@@ -23,10 +20,13 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.charges import spend_on_draws, spend_on_pops
+from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, SET_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64_within
+from respraft.engine.long.sliced_reads import read_all
+from respraft.engine.parsing.arguments import parse_from, parse_pop_count
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64_within
 from respraft.engine.sampling import draw
-from respraft.engine.sliced_reads import read_all
 from respraft.keyspace.sets import Set, collected
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply

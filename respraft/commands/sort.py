@@ -6,10 +6,10 @@ from itertools import chain, islice
 from typing import Final
 
 from respraft.costs import REPEATED_BYTES
+from respraft.engine.catalog.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
-from respraft.engine.numbers import parse_int64, parse_limit
+from respraft.engine.parsing.numbers import parse_int64, parse_limit
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.lists import List
 from respraft.keyspace.packed_scores import SCORE_BYTES

@@ -9,10 +9,18 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.commands.sorted_sets import members, store
-from respraft.engine.arguments import parse_from
+from respraft.engine.catalog.definition import (
+    DENY_OOM,
+    FIRST,
+    MOVABLE_KEYS,
+    READONLY,
+    WRITE,
+    command,
+    counted,
+)
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, command, counted
-from respraft.engine.numbers import parse_double, parse_int64
+from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.numbers import parse_double, parse_int64
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.record import SET
 from respraft.keyspace.sets import Set

@@ -11,10 +11,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from respraft.commands.sorted_sets import store
-from respraft.engine.arguments import slice_of
-from respraft.engine.charges import spend_on_elements, spend_on_ranks
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -24,9 +21,12 @@ from respraft.engine.definition import (
     WRITE,
     command,
 )
+from respraft.engine.charges import spend_on_elements, spend_on_ranks
+from respraft.engine.context import Context
 from respraft.engine.effects import SORTED_SET_EVENT
-from respraft.engine.numbers import parse_int64, parse_limit
-from respraft.engine.sliced_reads import SLICE_ELEMENTS, read_all
+from respraft.engine.long.sliced_reads import SLICE_ELEMENTS, read_all
+from respraft.engine.parsing.arguments import slice_of
+from respraft.engine.parsing.numbers import parse_int64, parse_limit
 from respraft.keyspace.packed_scores import SCORE_BYTES, encode_score, members_of, pairs_of
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error

@@ -9,11 +9,8 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from respraft.commands.keys import remove_all, scan_elements
-from respraft.engine.arguments import parse_pop_count, parse_pop_options
 from respraft.engine.blocking import check_seconds, waits_for
-from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALL_BUT_LAST,
     BLOCKING,
     DENY_OOM,
@@ -29,8 +26,11 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.charges import spend_on_draws, spend_on_pops, spend_on_ranks
+from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, SORTED_SET_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_double, parse_int64_within
+from respraft.engine.parsing.arguments import parse_pop_count, parse_pop_options
+from respraft.engine.parsing.numbers import INT64_MAX, parse_double, parse_int64_within
 from respraft.engine.sampling import draw
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, members_of, pairs_of
 from respraft.keyspace.record import SORTED_SET

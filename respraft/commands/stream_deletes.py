@@ -6,9 +6,9 @@ from respraft.commands.stream_ids import parse_id
 from respraft.commands.stream_references import KEEPREF, POLICIES, References
 from respraft.commands.streams import find_stream, parse_positive
 from respraft.costs import DELETION_ELEMENTS
+from respraft.engine.catalog.definition import FAST, FIRST, WRITE, Args, command
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.definition import FAST, FIRST, WRITE, Args, command
 from respraft.engine.effects import STREAM_EVENT
 from respraft.keyspace.streams import Stream
 from respraft.resp.errors import ReplyError, syntax_error

@@ -6,9 +6,7 @@ from respraft.commands.stream_ids import format_id, parse_any_id, parse_end, par
 from respraft.commands.stream_reads import active_consumer, save_deliveries, seen_consumer
 from respraft.commands.streams import entry_reply, find_stream, parse_positive
 from respraft.costs import PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
-from respraft.engine.charges import charged_help, spend_on_nodes, spend_on_time_index
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -22,8 +20,10 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
+from respraft.engine.charges import charged_help, spend_on_nodes, spend_on_time_index
+from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.stream_groups import NOBODY, Consumer, Group, Pending
 from respraft.keyspace.streams import LOWEST_ID, UNKNOWN_COUNT, Stream
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand

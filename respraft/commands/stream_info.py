@@ -8,10 +8,19 @@ from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
 from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
+from respraft.engine.catalog.definition import (
+    LOADING,
+    READONLY,
+    RETURNS_DATA,
+    SECOND,
+    STALE,
+    Args,
+    Kind,
+    command,
+)
 from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
-from respraft.engine.definition import LOADING, READONLY, RETURNS_DATA, SECOND, STALE, Args, Kind, command
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import UNKNOWN_COUNT, Stream, signed_count

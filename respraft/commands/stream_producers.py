@@ -5,10 +5,10 @@ from typing import Final
 from respraft.commands.stream_ids import MILLISECONDS_BYTES, parse_id
 from respraft.commands.streams import find_stream
 from respraft.costs import FORGOTTEN_IID_ELEMENTS, IID_ELEMENTS
+from respraft.engine.catalog.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.charges import spend_on_nodes
 from respraft.engine.context import Context
-from respraft.engine.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import Stream
 from respraft.resp.errors import ReplyError, no_such_key, syntax_error

@@ -10,11 +10,19 @@ from respraft.commands.streams import entry_reply, find_stream, take_entries
 from respraft.compat import CURRENT, Compat
 from respraft.costs import GROUP_ELEMENTS, PENDING_ELEMENTS, TIME_INDEX_ELEMENTS
 from respraft.engine.blocking import Waits, check_timeout
+from respraft.engine.catalog.definition import (
+    BLOCKING,
+    MOVABLE_KEYS,
+    READONLY,
+    RETURNS_DATA,
+    WRITE,
+    Args,
+    command,
+)
 from respraft.engine.charges import spend_on_nodes, spend_on_time_index
 from respraft.engine.context import Context
-from respraft.engine.definition import BLOCKING, MOVABLE_KEYS, READONLY, RETURNS_DATA, WRITE, Args, command
 from respraft.engine.effects import PENDING_CHANGED, STREAM_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group, Pending, idle_since
 from respraft.keyspace.streams import HIGHEST_ID, LOWEST_ID, Stream, next_id

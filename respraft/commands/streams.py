@@ -23,9 +23,7 @@ from respraft.commands.stream_ids import (
 )
 from respraft.commands.stream_references import KEEPREF, POLICIES, References
 from respraft.costs import IID_ELEMENTS
-from respraft.engine.charges import spend_on_nodes
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DENY_OOM,
     FAST,
     FIRST,
@@ -36,8 +34,10 @@ from respraft.engine.definition import (
     Pushes,
     command,
 )
+from respraft.engine.charges import spend_on_nodes
+from respraft.engine.context import Context
 from respraft.engine.effects import STREAM_EVENT
-from respraft.engine.numbers import INT64_MAX, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, parse_int64
 from respraft.keyspace.byte_strings import total_length
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.streams import LOWEST_ID, Stream, next_id

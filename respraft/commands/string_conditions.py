@@ -8,10 +8,10 @@ from typing import Final
 
 from xxhash import xxh3_64
 
+from respraft.engine.catalog.definition import FAST, FIRST, READONLY, WRITE, Args, command
+from respraft.engine.catalog.key_specs import VALUE_CONDITIONS
 from respraft.engine.context import Context
-from respraft.engine.definition import FAST, FIRST, READONLY, WRITE, Args, command
 from respraft.engine.effects import GENERIC_EVENT
-from respraft.engine.key_specs import VALUE_CONDITIONS
 from respraft.keyspace.record import STRING
 from respraft.keyspace.strings import length_of
 from respraft.resp.errors import ReplyError, wrong_arity

@@ -1,14 +1,15 @@
 """The string commands.
 
 A command checks offsets, numbers and lengths before it writes anything or allocates much memory.
-`engine/numbers.py` reads and prints numbers as Redis does.
+`engine/parsing/numbers.py` reads and prints numbers as Redis does.
 """
 
 from fractions import Fraction
 from typing import Final
 
 from respraft.commands.expiry import TIME_UNITS, expire_key, expiry_of_option, parse_options, remove_ttl
-from respraft.commands.string_batches import (
+from respraft.commands.string_conditions import meets
+from respraft.commands.string_series import (
     get_many,
     incr_many,
     increment,
@@ -16,12 +17,8 @@ from respraft.commands.string_batches import (
     set_many,
     setex_many,
 )
-from respraft.commands.string_conditions import meets
 from respraft.costs import CHANGE_ELEMENTS, FLOAT_ELEMENTS, REPEATED_BYTES
-from respraft.engine.arguments import parse_from
-from respraft.engine.charges import spend_on_digits
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALL,
     DENY_OOM,
     EVERY_OTHER,
@@ -35,9 +32,12 @@ from respraft.engine.definition import (
     command,
     counted,
 )
+from respraft.engine.catalog.key_specs import VALUE_CONDITIONS
+from respraft.engine.charges import spend_on_digits
+from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, STRING_EVENT
-from respraft.engine.key_specs import VALUE_CONDITIONS
-from respraft.engine.numbers import (
+from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.numbers import (
     INT64_MIN,
     add_long_doubles,
     format_long_double,
@@ -56,13 +56,13 @@ LCS_BITS: Final = 1024
 """LCS is charged one element for comparing one byte with this many bytes."""
 
 
-@command("GET", arity=2, flags=READONLY | FAST | RETURNS_DATA, keys=FIRST, batch=get_many)
+@command("GET", arity=2, flags=READONLY | FAST | RETURNS_DATA, keys=FIRST, series=get_many)
 def get(ctx: Context, args: Args) -> bytes | None:
     """Return a string."""
     return ctx.get_string(args[1])
 
 
-@command("SET", arity=-3, flags=WRITE | DENY_OOM, keys=FIRST, batch=set_many)
+@command("SET", arity=-3, flags=WRITE | DENY_OOM, keys=FIRST, series=set_many)
 def set_(ctx: Context, args: Args) -> SimpleString | bytes | None:
     """Set a string. With GET, return the old one."""
     key, value = args[1], args[2]
@@ -95,14 +95,14 @@ def setnx(ctx: Context, args: Args) -> int:
     return 1
 
 
-@command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=setex_many)
+@command("SETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, series=setex_many)
 def setex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some seconds."""
     _set(ctx, args[1], args[3], expiry_of_option(ctx, args[2], TIME_UNITS[b"EX"], "setex"))
     return OK
 
 
-@command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, batch=psetex_many)
+@command("PSETEX", arity=4, flags=WRITE | DENY_OOM, keys=FIRST, series=psetex_many)
 def psetex(ctx: Context, args: Args) -> SimpleString:
     """Set a string that expires after some milliseconds."""
     _set(ctx, args[1], args[3], expiry_of_option(ctx, args[2], TIME_UNITS[b"PX"], "psetex"))
@@ -278,7 +278,7 @@ def setrange(ctx: Context, args: Args) -> int:
     return length
 
 
-@command("INCR", arity=2, flags=WRITE | DENY_OOM | FAST, keys=FIRST, batch=incr_many)
+@command("INCR", arity=2, flags=WRITE | DENY_OOM | FAST, keys=FIRST, series=incr_many)
 def incr(ctx: Context, args: Args) -> int:
     """Add 1 to a number; return the sum."""
     return increment(ctx, args[1], 1)

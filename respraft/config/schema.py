@@ -118,8 +118,8 @@ class NodeConfig:
 
     drain_ms: int = limit(0, 0, _DAY_MS)
     """How long a stopping node goes on serving after it has turned unready. Make it longer than your load
-    balancer needs to notice that. Then blocked clients are closed, and workers have as long again, up to 2 s,
-    to finish their jobs. A second SIGTERM ends both waits.
+    balancer needs to notice that. Then blocked clients are closed, and consumers have as long again, up to 2
+    s, to finish their jobs. A second SIGTERM ends both waits.
     """
 
     def __post_init__(self) -> None:

@@ -6,9 +6,9 @@ from functools import partial
 from math import isnan, nan
 from typing import Final, TypeAlias
 
-from respraft.engine.arguments import parse_pop_options
 from respraft.engine.context import Context
-from respraft.engine.numbers import INT64_MAX, parse_double, parse_int64, parse_int64_within
+from respraft.engine.parsing.arguments import parse_pop_options
+from respraft.engine.parsing.numbers import INT64_MAX, parse_double, parse_int64, parse_int64_within
 from respraft.keyspace.record import LIST, STREAM
 from respraft.resp.errors import ReplyError, syntax_error
 

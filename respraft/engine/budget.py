@@ -181,8 +181,8 @@ class SharedBudget:
         self._script_work -= script_weight * script_work
         self._turn_bytes -= READ_COMMAND_BYTES + max(looked_at, built) + script_work * READ_ELEMENT_BYTES
 
-    def charge_batched_read(self, size: int) -> bool:
-        """Charge the turn for one read of a batch function. Return whether the next read runs."""
+    def charge_read_of_series(self, size: int) -> bool:
+        """Charge the turn for one read of a series function. Return whether the next read runs."""
         self._turn_bytes -= READ_COMMAND_BYTES + size
         return self._turn_bytes >= 0
 
@@ -239,18 +239,18 @@ class Budget:
         if self._rows.pinned_bytes:
             self._keyspace.unpin()
 
-    def end_write(self, weight: int, *, has_batch: bool) -> bool:
+    def end_write(self, weight: int, *, has_series: bool) -> bool:
         """Charge the entry for a write. Return whether the write was heavy.
 
         Args:
             weight: `Definition.work_of` the command.
-            has_batch: The command has a batch function. That charges nothing, and each node forms its own
-                batches. So a single call is not charged for what the batch function would also do.
+            has_series: The command has a series function. That charges nothing, and each node forms its own
+                series. So a single call is not charged for what the series function would also do.
         """
         self._rows.end()
         work = self.work_max - self._work_left + (weight if self.compat.charges_weights else 0)
         size = self._bytes_max - self._bytes_left
-        if self.counts_rows and not has_batch:
+        if self.counts_rows and not has_series:
             size += self._reply_bytes + self._rows.used
             work = max(work, self.work_of_steps)
         shared = self.shared
@@ -258,7 +258,7 @@ class Budget:
         shared.bytes -= size
         if self.needs_worker:  # It has taken as long as a full entry, whatever it was charged.
             shared.work = min(shared.work, -1)
-        if not has_batch and self._keyspace.written_bytes > ENTRY_BYTES_MAX:
+        if not has_series and self._keyspace.written_bytes > ENTRY_BYTES_MAX:
             shared.bytes = -1
         return work > HEAVY_WORK or size > HEAVY_BYTES
 

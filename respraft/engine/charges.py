@@ -18,8 +18,8 @@ from respraft.costs import (
     REPEATED_BYTES,
     TIME_INDEX_ELEMENTS,
 )
+from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.context import Context
-from respraft.engine.documentation import help_reply
 from respraft.keyspace.collection import Value
 from respraft.keyspace.stream_groups import Group
 from respraft.keyspace.streams import Stream

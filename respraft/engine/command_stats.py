@@ -21,8 +21,8 @@ from itertools import accumulate
 from operator import itemgetter
 from typing import Final
 
-from respraft.engine.acl_users import AS, original
-from respraft.engine.definition import Args, Definition
+from respraft.engine.acl.users import AS, original
+from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.key_stats import LargeCollections, Lookups
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.replica.columns import Columns
@@ -120,7 +120,7 @@ class Meter:
         self.running_function: Callable[[], tuple[Args, int] | None] = lambda: None
         """Returns a long FCALL on this node, and its age in milliseconds."""
         self.long_commands: Final[Counter[tuple[str, str]]] = Counter()
-        """Since the start, by kind and outcome (`long_commands.py`)."""
+        """Since the start, by kind and outcome (`long/commands.py`)."""
         self.has_tentative = False
         """The client's command must end with `settle` or `retract`."""
         self._tentative_calls: dict[bytes, int] = {}

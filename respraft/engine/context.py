@@ -108,10 +108,10 @@ class Context:
         self.revision = 0
         """Of a write: (log index << 20) | its position in the entry."""
         self.revision_step = 1
-        """In a batch: how much larger the revision of the next call is. 0 in a transaction."""
+        """In a series: how much larger the revision of the next call is. 0 in a transaction."""
         self.in_script = False
         self.may_pause = False
-        """The reads of a turn are running, which can continue in a later turn (`sliced_reads.py`)."""
+        """The reads of a turn are running, which can continue in a later turn (`long/sliced_reads.py`)."""
         self.effects: Final = Effects()
         self.lookups: Final = lookups or Lookups()
         self._large: Final = large or LargeCollections()
@@ -149,7 +149,7 @@ class Context:
         return expire_at <= self.now_ms and (expire_at <= 0 or not self.imports.is_writing)
 
     def next_revisions(self, count: int) -> Sequence[int]:
-        """Return the revisions of the calls of a batch. The first one is `revision`."""
+        """Return the revisions of the calls of a series. The first one is `revision`."""
         revision = self.revision
         return range(revision, revision + count) if self.revision_step else [revision] * count
 

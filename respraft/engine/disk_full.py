@@ -9,8 +9,7 @@ If that node is gone, the leader ends its report. Besides, a report expires by t
 
 from typing import Final
 
-from respraft.engine.context import Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     CALLS,
     DENY_OOM,
     NO_AUTH,
@@ -18,6 +17,7 @@ from respraft.engine.definition import (
     Definition,
     Kind,
 )
+from respraft.engine.context import Context
 from respraft.keyspace.system_tables import SystemTable
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply

@@ -53,7 +53,7 @@ PENDING_CHANGED: Final = 1 << 15
 """A consumer group may have an entry for XREADGROUP CLAIM sooner than before. Only blocked clients care."""
 
 DENIALS: Final = 1 << 16
-"""The same for the nested commands that ACL rules have forbidden. See `observations.py` for both."""
+"""The same for the nested commands that ACL rules have forbidden. See `scripts/observations.py` for both."""
 
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""

@@ -2,7 +2,7 @@
 
 It checks the access, charges the budget, runs the function, undoes a failure and counts the call. Log
 entries, turns of reads, transactions, scripts, RAFT.IF and RAFT.ONCE are loops around it. There is one fast
-path, `_call_batch`: consecutive calls of a command with a batch function run as one.
+path, `_call_series`: consecutive calls of a command with a series function run as one.
 
 A command that raises an exception changes nothing. A ReplyError is its reply. Any other exception is a
 defect, and becomes an error reply too, because every node raises it. An exception that concerns this node
@@ -23,13 +23,11 @@ from typing import Final
 
 from respraft.compat import Compat
 from respraft.costs import CHECKED_BYTES_PER_STEP
-from respraft.engine.acl import User
-from respraft.engine.acl_users import refuse
-from respraft.engine.batch import Calls, by_columns
+from respraft.engine.acl.rules import User
+from respraft.engine.acl.users import refuse
 from respraft.engine.budget import NeedsWorker
-from respraft.engine.command_stats import Meter
-from respraft.engine.context import CannotUndo, Context, ExpiryAhead
-from respraft.engine.definition import (
+from respraft.engine.calls import Calls, by_columns
+from respraft.engine.catalog.definition import (
     CALLS,
     INTERNAL,
     NO_SCRIPT,
@@ -39,9 +37,12 @@ from respraft.engine.definition import (
     Definition,
     Kind,
 )
+from respraft.engine.command_stats import Meter
+from respraft.engine.context import CannotUndo, Context, ExpiryAhead
 from respraft.engine.disk_full import NO_ROOM, full_node
 from respraft.engine.effects import DENIALS, PLACE_BITS
-from respraft.engine.entry_reads import EntryReads
+from respraft.engine.long.entry_reads import EntryReads
+from respraft.engine.long.sliced_reads import Unfinished
 from respraft.engine.multi import (
     ARGUMENTS_MAX,
     COMMANDS_MAX,
@@ -53,10 +54,9 @@ from respraft.engine.multi import (
 )
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome
-from respraft.engine.resolver import Resolver, refusing
+from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
-from respraft.engine.scripting import NeedsLogEntry, Scripting
-from respraft.engine.sliced_reads import Unfinished
+from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import FORGOTTEN
@@ -154,7 +154,7 @@ class Executor:
         """The reads of the last entry, if they were too much work. The caller takes them."""
         self.context: Final[Context] = CallingContext(keyspace, rng, meter, self)
         self.budget: Final = self.context.budget
-        self.resolver: Final = Resolver(lookup, keyspace.users, self._transaction)
+        self.resolver: Final = CommandResolver(lookup, keyspace.users, self._transaction)
         self.scripting: Final = Scripting(self.context, self.resolver, self._call_for_script, meter)
 
     def use_compat(self, compat: Compat) -> None:
@@ -180,7 +180,7 @@ class Executor:
                 return refusal
             definition = refusing(definition, refusal)  # It is charged and counted as a call that fails.
         function = definition.function
-        assert function is not None, "`Resolver` returns only commands with a function"
+        assert function is not None, "`CommandResolver` returns only commands with a function"
         keyspace = self._keyspace
         keyspace.marks.append(len(keyspace.journal))
         try:
@@ -275,7 +275,7 @@ class Executor:
                 meter.settle()
             if self.context.is_write:
                 weight = definition.work_of(args)
-                is_heavy = self.budget.end_write(weight, has_batch=definition.batch is not None)
+                is_heavy = self.budget.end_write(weight, has_series=definition.series is not None)
             else:
                 is_heavy = self.budget.end_read()
             if is_heavy:
@@ -306,7 +306,7 @@ class Executor:
     def _retract(self) -> None:
         """End a client's command that will run again. Its entry or turn pays for the time."""
         if self.context.is_write:
-            self.budget.end_write(0, has_batch=False)
+            self.budget.end_write(0, has_series=False)
         else:
             self.budget.end_read()
         self.scripting.retract()
@@ -327,12 +327,12 @@ class Executor:
     # The next commands of a list.
 
     def _call_next(self, calls: Calls, start: int, end: int, caller: Caller, outcomes: list[Outcome]) -> int:
-        """Run the command at `start`, or a batch that begins there. Return the position after what has run.
+        """Run the command at `start`, or a series that begins there. Return the position after what has run.
 
         Args:
             calls: The commands.
             start: The position of the next one.
-            end: No batch goes beyond this position.
+            end: No series goes beyond this position.
             caller: Who has asked for them.
             outcomes: Gets one item for each command that has run.
         """
@@ -340,9 +340,9 @@ class Executor:
         database = calls.databases[start] if calls.databases else 0
         if database != context.database:
             context.use(database)
-        stop = calls.batch_end(start, end)
+        stop = calls.series_end(start, end)
         if stop - start >= UNIFORM_MIN:
-            replies = self._call_batch(calls, start, stop, caller)
+            replies = self._call_series(calls, start, stop, caller)
             if replies:
                 outcomes += replies
                 return start + len(replies)
@@ -354,21 +354,21 @@ class Executor:
             outcomes.append(self.call(definition, args, caller))
         return start + 1
 
-    def _call_batch(self, calls: Calls, start: int, end: int, caller: Caller) -> list[Reply]:
-        """Run a batch if all its calls are allowed. Return the replies of the first calls, perhaps none."""
+    def _call_series(self, calls: Calls, start: int, end: int, caller: Caller) -> list[Reply]:
+        """Run a series if all its calls are allowed. Return the replies of the first calls, perhaps none."""
         context, definition = self.context, calls.definitions[start]
-        batch = definition.batch
-        assert batch is not None, "`Calls` forms batches only of such commands"
+        series = definition.series
+        assert series is not None, "`Calls` forms series only of such commands"
         replies: list[Reply] = []
         if calls.are_allowed(start, end):
             if caller is _CLIENT:
                 self._meter.activity.command(definition.name)
             context.revision_step = int(caller is _CLIENT)
-            replies = batch(context, calls.columns(start, end))
+            replies = series(context, calls.columns(start, end))
             if caller is _CLIENT:
                 self._keyspace.journal.clear()
         if len(replies) < end - start:
-            calls.dissolve_batch(end)
+            calls.dissolve_series(end)
             if context.is_write:
                 context.data.prefetch([args[1] for args in calls.rows()[start + len(replies) : end]])
         return replies
@@ -403,8 +403,8 @@ class Executor:
         self.budget.shared.begin_entry(context.compat)
         self.scripting.writes_checksum = 0
         writes = resolver.resolve(commands, databases)
-        if len(commands) > UNIFORM_MIN * len(reads):  # More reads would cut the batches too small.
-            writes.form_batches()
+        if len(commands) > UNIFORM_MIN * len(reads):  # More reads would cut the series too small.
+            writes.form_series()
         writes.prefetch(keyspace.databases)
         outcomes: list[Outcome] = []
         done = 0
@@ -511,7 +511,7 @@ class Executor:
         context = self.context
         context.now_ms, context.log_time_ms = now_ms, log_time_ms
         calls = self.resolver.resolve(commands, databases)
-        calls.form_batches()
+        calls.form_series()
         calls.prefetch(self._keyspace.databases)
         outcomes: list[Outcome] = []
         position, count = 0, len(commands)
@@ -551,9 +551,9 @@ class Executor:
         self._meter.begin_transaction(uniform)
         context.budget.spend(work_of(commands))
         calls = self.resolver.resolve(uniform, databases, in_transaction=True)
-        # A batch cannot be undone. So it must be the whole transaction, which then cannot fail.
+        # A series cannot be undone. So it must be the whole transaction, which then cannot fail.
         if calls.is_uniform_write() and self.budget.fits_entry(len(args[1])):
-            calls.form_batches()
+            calls.form_series()
         calls.prefetch(self._keyspace.databases)
         replies: list[Outcome] = []
         position, count = 0, len(commands)

@@ -11,7 +11,7 @@ import msgspec
 
 from respraft.costs import ARGUMENTS_PER_ELEMENT
 from respraft.engine.budget import FIRST_TRY_COMMANDS_MAX, FIRST_TRY_TRANSACTION_WORK_MAX
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 
 NAME: Final = b"EXEC"
 """The name of a transaction in a batch. What a client sends under this name never gets into a batch."""

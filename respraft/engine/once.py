@@ -12,14 +12,14 @@ from typing import Final
 
 import msgspec
 
-from respraft.engine.acl_users import AS, DEFAULT, original
-from respraft.engine.arguments import parse_from
-from respraft.engine.definition import Args
+from respraft.engine.acl.users import AS, DEFAULT, original
+from respraft.engine.catalog.definition import Args
 from respraft.engine.effects import PLACE_BITS
 from respraft.engine.executor import DEPTH_MAX, Executor
-from respraft.engine.long_commands import WRAPPER_ARGUMENTS, WRAPPERS
+from respraft.engine.long.commands import WRAPPER_ARGUMENTS, WRAPPERS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
+from respraft.engine.parsing.arguments import parse_from
 from respraft.keyspace.once_replies import OnceReplies
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias, cast
 
-from respraft.engine.observations import Observations
+from respraft.engine.scripts.observations import Observations
 from respraft.replica.state_machine import Command, ContinueLater, InWorker, RunLater, TooLong
 from respraft.resp.replies import Reply
 

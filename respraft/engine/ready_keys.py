@@ -6,10 +6,10 @@ from itertools import islice
 
 from respraft.compat import Compat
 from respraft.engine.blocking import check_timeout
+from respraft.engine.catalog.definition import Definition
 from respraft.engine.context import Context
-from respraft.engine.definition import Definition
 from respraft.engine.disk_full import adds_data, full_node
-from respraft.engine.numbers import INT64_MAX
+from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.engine.revisions import revision_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.lists import List

@@ -7,20 +7,20 @@ other command.
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from respraft.engine.acl import User
-from respraft.engine.acl_users import AS, DEFAULT, Users, needs_check
-from respraft.engine.batch import Calls
+from respraft.engine.acl.rules import User
+from respraft.engine.acl.users import AS, DEFAULT, Users, needs_check
+from respraft.engine.calls import Calls
+from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.disk_full import NO_ROOM, adds_data
-from respraft.engine.sliced_reads import ResumedAs
+from respraft.engine.long.sliced_reads import ResumedAs
 from respraft.keyspace.system_tables import SystemTable
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError, unknown_command, wrong_arity
 from respraft.resp.replies import Reply
 
 
-class Resolver:
+class CommandResolver:
     def __init__(
         self, lookup: Callable[[bytes], Definition | None], users: SystemTable, transaction: Definition
     ) -> None:
@@ -133,7 +133,7 @@ def _has_attributed(definitions: list[Definition]) -> bool:
 
 
 def refusing(definition: Definition, error: ReplyError) -> Definition:
-    """Return a definition with the same name that only fails. It has no weight and no batch function."""
+    """Return a definition with the same name that only fails. It has no weight and no series function."""
 
     def function(_context: Context, _args: Args) -> Reply:
         raise error

@@ -12,20 +12,20 @@ from concurrent.futures import Future
 from typing import Any, Final, TypeAlias
 
 from respraft.compat import NEW_CLUSTER, at_level
-from respraft.engine.acl_users import Users
-from respraft.engine.batch import by_columns, with_first_subcommand
+from respraft.engine.acl.users import Users
+from respraft.engine.calls import by_columns, with_first_subcommand
+from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
-from respraft.engine.definition import Args, Definition
 from respraft.engine.disk_full import full_node
 from respraft.engine.effects import Effects, no_receivers
 from respraft.engine.executor import Executor
-from respraft.engine.long_commands import WRITE, Stopwatch, count_dropped, error_of
-from respraft.engine.long_reads import LongReadStarter
-from respraft.engine.long_writes import LongWriteRun
+from respraft.engine.long.commands import WRITE, Stopwatch, count_dropped, error_of
+from respraft.engine.long.reads import LongReadStarter
+from respraft.engine.long.writes import LongWriteRun
 from respraft.engine.once import record_dropped
 from respraft.engine.outcomes import Outcome, replies_of
 from respraft.engine.ready_keys import ReadyKeys
-from respraft.engine.scripting import ScriptUsage
+from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
@@ -311,7 +311,7 @@ class KeyspaceMachine:
         rows = [args for _, args in commands]
         # Only a batch gains from columns. A sliced read needs its own arguments, which carry its progress.
         first = self._lookup(rows[0][0]) if rows else None
-        calls = rows if first is None or first.batch is None else by_columns(rows)
+        calls = rows if first is None or first.series is None else by_columns(rows)
         self.activity.begin(0, 0)
         try:
             outcomes = self._executor.read(calls, databases if any(databases) else [], log_time_ms, now_ms)

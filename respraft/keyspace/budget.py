@@ -13,7 +13,7 @@ rows pass, so they also bound a command that expects too few, or a new one that 
 `Rows.get`, or multiplies elements, calls `hold`.
 
 A charge depends on the command and the data alone. It is the same whether a row is cached, flushed or not.
-Records are not charged here (`Budget.touch`, `Keyspace.written_bytes`), so a batch of SETs
+Records are not charged here (`Budget.touch`, `Keyspace.written_bytes`), so a series of SETs
 charges the same as single ones: nothing.
 """
 

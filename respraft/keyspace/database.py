@@ -231,7 +231,7 @@ class Database:
         return self.records.get(key)
 
     def prefetch(self, keys: list[bytes]) -> None:
-        """Read the records that a batch is going to need from the store, in few calls."""
+        """Read the records that a series is going to need from the store, in few calls."""
         tally = self._tally
         for start in range(0, len(keys), PREFETCH_KEYS):
             before = tally.read_bytes
@@ -551,7 +551,7 @@ class Database:
         self._tally.written_bytes += sum(map(len, large))
 
     def _drop_overwritten(self, keys: list[bytes], records: list[bytes], rows: dict[bytes, bytes]) -> None:
-        """Delete large values that a later command of the same batch overwrites."""
+        """Delete large values that a later command of the same series overwrites."""
         self.values.delete_many(
             [
                 reference_of(record)[1:]

@@ -24,7 +24,7 @@ from hashlib import blake2b
 from typing import Any, Final
 
 from respraft.commands.registry import lookup
-from respraft.engine.definition import Kind
+from respraft.engine.catalog.definition import Kind
 from respraft.keyspace.record import DATABASES
 from respraft.library.attributes import ClassWatch, take_defaults, without_unchanged_defaults
 from respraft.library.commands import OwnCommand

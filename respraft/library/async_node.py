@@ -20,7 +20,7 @@ from typing import Any, Final, Self
 from respraft.config import Config
 from respraft.config.memory import fitted, host_bytes
 from respraft.config.open_files import shares, with_room_for_clients
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.table import CommandTable
 from respraft.library.adapter import NO_NAME, UserMachine, pieces_of
 from respraft.library.attributes import share_what_is_no_state
 from respraft.library.call import Call, error_of, node_failed

@@ -5,8 +5,8 @@
         def add(self, context, board: str, player: str, points: int) -> int:
             \"\"\"Give a player points. Return the new total.\"\"\"
 
-The command gets an entry in the server's command table (`engine/definition.py`). So COMMAND, COMMAND DOCS
-and the check of the number of arguments work as forevery other command.
+The command gets an entry in the server's command table (`engine/catalog/definition.py`). So COMMAND, COMMAND
+DOCS and the check of the number of arguments work as forevery other command.
 """
 
 import inspect
@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from math import isfinite
 from typing import Any, Final, TypeVar
 
-from respraft.engine.definition import NO_KEYS, READONLY, Definition, KeyRange, Kind
-from respraft.engine.definition import WRITE as WRITE_FLAG
-from respraft.engine.documentation import argument
-from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.catalog.definition import NO_KEYS, READONLY, Definition, KeyRange, Kind
+from respraft.engine.catalog.definition import WRITE as WRITE_FLAG
+from respraft.engine.catalog.documentation import argument
+from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.library.errors import CommandError
 from respraft.resp.errors import ReplyError, not_a_float, wrong_arity
 from respraft.resp.replies import NULL_ARRAY, Reply, SetReply, SimpleString

@@ -13,7 +13,7 @@ from msgspec import msgpack
 
 from respraft.commands.registry import KEYSPACE
 from respraft.commands.streams import iid_of
-from respraft.engine.definition import keys_of
+from respraft.engine.catalog.definition import keys_of
 from respraft.rdb.dump import seal, unseal
 from respraft.rdb.file_reader import (
     PART_ELEMENTS,

@@ -55,7 +55,7 @@ class _Step(NamedTuple):
     counts_as: str
 
 
-class _Batch:
+class _Parcel:
     def __init__(self, *, ordered: bool, steps: Sequence[_Step] = ()) -> None:
         self.ordered = ordered
         self.steps = list(steps)
@@ -83,8 +83,8 @@ class Target:
         self.late_writes: LateWrites | None = None
         """Gets each command that the node has executed."""
         self._connection = connection
-        self._open = {ordered: _Batch(ordered=ordered) for ordered in (False, True)}
-        self._in_flight: _Batch | None = None
+        self._open = {ordered: _Parcel(ordered=ordered) for ordered in (False, True)}
+        self._in_flight: _Parcel | None = None
         self._selects = False  # The connection may have left database 0.
         limit = connection.ask(
             [b"CONFIG", b"GET", b"proto-max-bulk-len"]
@@ -122,7 +122,7 @@ class Target:
     def read(self, database: int, commands: Sequence[Command]) -> list[Any]:
         """Return the replies to some commands that can be repeated, after all that was sent."""
         self.finish()
-        batch = _Batch(ordered=False, steps=[_Step(database, each, packed(each), "") for each in commands])
+        batch = _Parcel(ordered=False, steps=[_Step(database, each, packed(each), "") for each in commands])
         began_s = time.monotonic()
         while True:
             self._transmit(batch)
@@ -161,7 +161,7 @@ class Target:
         batch = self._open[ordered]
         if batch.steps:
             self._settle()
-            self._open[ordered], self._in_flight, self.is_touched = _Batch(ordered=ordered), batch, True
+            self._open[ordered], self._in_flight, self.is_touched = _Parcel(ordered=ordered), batch, True
             self._transmit(batch)
 
     def _settle(self) -> None:
@@ -170,7 +170,7 @@ class Target:
         if batch is not None:
             self._complete(batch)
 
-    def _complete(self, batch: _Batch) -> None:
+    def _complete(self, batch: _Parcel) -> None:
         began_s = time.monotonic()
         while True:
             replies = self._receive(batch)
@@ -182,10 +182,10 @@ class Target:
                 return
             if len(again) == len(batch.steps):
                 time.sleep(RETRY_S)
-            batch = _Batch(ordered=batch.ordered, steps=again)
+            batch = _Parcel(ordered=batch.ordered, steps=again)
             self._transmit(batch)
 
-    def _after_transaction(self, batch: _Batch, queued: list[Any], began_s: float) -> list[_Step]:
+    def _after_transaction(self, batch: _Parcel, queued: list[Any], began_s: float) -> list[_Step]:
         """Read the reply to EXEC. Return the steps to repeat."""
         reply = self._connection.reply()
         if isinstance(reply, list):
@@ -202,7 +202,7 @@ class Target:
         if self._is_passing(batch.steps[0], reply, began_s):
             return batch.steps
         for step in batch.steps:  # They are too much together, and were undone.
-            alone = _Batch(ordered=True, steps=[step])
+            alone = _Parcel(ordered=True, steps=[step])
             self._transmit(alone)
             self._complete(alone)
         return []
@@ -221,7 +221,7 @@ class Target:
                 self.omissions.add_refused(step.database, step.command, str(reply))
         return again
 
-    def _transmit(self, batch: _Batch) -> None:
+    def _transmit(self, batch: _Parcel) -> None:
         parts: list[bytes] = []
         batch.sent = []
         database = None if self._selects else 0
@@ -234,7 +234,7 @@ class Target:
             batch.sent.append(step)
         self._connection.send([_MULTI, *parts, _EXEC] if batch.is_transaction else parts)
 
-    def _receive(self, batch: _Batch) -> list[Any]:
+    def _receive(self, batch: _Parcel) -> list[Any]:
         """Return the reply to each step. In a transaction, that says whether it was queued."""
         replies = []
         for step in [None, *batch.sent] if batch.is_transaction else batch.sent:

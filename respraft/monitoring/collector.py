@@ -8,10 +8,10 @@ from typing import Final
 
 from prometheus_client import Counter
 
+from respraft.engine.catalog.definition import Definition
+from respraft.engine.catalog.documentation import group
 from respraft.engine.command_stats import BUCKETS, Usage
-from respraft.engine.definition import Definition
-from respraft.engine.documentation import group
-from respraft.engine.long_commands import OUTCOMES, READ, WRITE
+from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus

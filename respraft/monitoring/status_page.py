@@ -23,19 +23,19 @@ from typing import Final
 import msgspec
 
 from respraft import version as build
-from respraft.engine.definition import Definition
+from respraft.engine.catalog.definition import Definition
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
 from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.server.clients.auth import Accounts
-from respraft.server.clients.gate import Gate, host_of
+from respraft.server.clients.login_check import LoginCheck, host_of
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
 from respraft.server.stats import metrics
-from respraft.server.stats.diagnosis import Verdict, Weight, end_of_log, judge, level_of
+from respraft.server.stats.diagnosis import Diagnosis, Weight, end_of_log, judge, level_of
 from respraft.server.stats.node_view import NodeView
 from respraft.server.stats.status import NodeStatus
 
@@ -185,7 +185,7 @@ class StatusPage:
         if status.members or status.link_failures:
             verdict = judge(nodes)
         else:
-            verdict = Verdict(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
+            verdict = Diagnosis(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
         last_index = end_of_log(nodes)
         return Figures(
             cluster=status.cluster_id if everything else "",
@@ -231,7 +231,7 @@ def _hidden(node: NodeView) -> NodeView:
 class Visitors:
     """Decides who may see addresses and events."""
 
-    def __init__(self, accounts: Accounts, gate: Gate, warn: Callable[[str], None]) -> None:
+    def __init__(self, accounts: Accounts, gate: LoginCheck, warn: Callable[[str], None]) -> None:
         """Use the users and rules of the client port. `warn` logs a sentence, if there are not too many."""
         self._accounts = accounts
         self._gate = gate

@@ -75,8 +75,8 @@ from respraft.replica.rollback_check import lives_in
 from respraft.replica.snapshots import Snapshots
 from respraft.replica.state_machine import Command, Effect, Machine
 from respraft.replica.status import (
+    Applied,
     Identity,
-    Outcome,
     Outgoing,
     Output,
     ReplicaCounters,
@@ -495,7 +495,7 @@ class Replica:
         messages, self._messages = ready.messages + self._messages, []
         return Output(messages, ready.write)
 
-    def finish_turn(self) -> Outcome:
+    def finish_turn(self) -> Applied:
         """Apply committed entries, and return the answers. Call this after the messages were sent."""
         ready, self._ready = self._ready, None
         assert ready is not None, "a turn has been taken"
@@ -520,7 +520,7 @@ class Replica:
         # This changes rarely and takes long, so it is checked once per tick.
         targets = self.membership.changed_targets() if self._ticked else None
         self._ticked = False
-        return Outcome(
+        return Applied(
             answers,
             self._applier.index - applied_before,
             effects,

@@ -52,7 +52,7 @@ class Output(msgspec.Struct):
     write: LogWrite | None  # Start this now. No other write is in flight.
 
 
-class Outcome(msgspec.Struct):
+class Applied(msgspec.Struct):
     """The second result of a turn, after committed entries have been applied."""
 
     answers: list[Answer]

@@ -14,9 +14,9 @@ from typing import Any, Final
 from respraft.compat import CURRENT, Compat
 from respraft.config import OFF, Config, parse_address
 from respraft.config.schema import socket_mode
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.engine.table import CommandTable
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
@@ -32,7 +32,7 @@ from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients, Request
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
-from respraft.server.clients.gate import Gate
+from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
 from respraft.server.clients.waiting import WaitingClients
@@ -163,7 +163,7 @@ class Server:
             now_ms=lambda: self.now_ms,
             log_max=lambda: self.config.client.acl_log_max,
         )
-        self.gate = Gate(self.config.client, self.table, self.accounts)
+        self.gate = LoginCheck(self.config.client, self.table, self.accounts)
         self.pause = Pause(self._loop, self.clients.renew_checks)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.stats.meter.running_function = self.busy.running_function
@@ -278,7 +278,7 @@ class Server:
         self._listeners.append(await Listener.open_unix(self.clients.accept, path, mode))
 
     def close_blocked(self) -> None:
-        """Close the blocked clients, and take no new ones. So no worker gets another job from this node."""
+        """Close the blocked clients, and take no new ones. So no consumer gets another job from this node."""
         self.waiting.takes_blocked = False
         self.blocked.unblock_all(refusal_error(Refusal.NO_LEADER))
 
@@ -372,7 +372,7 @@ class Server:
         self.scheduler.limit_in_flight(is_limited=not self.replica.gate.is_closed)
         self.accounts.renew_if_changed()  # The ACL may forbid some answers by now.
         answers = self.blocked.take_answers(answers)
-        clients.answer_late()  # Workers come first, so that they block again before the next pushes arrive.
+        clients.answer_late()  # Consumers come first, so that they block again before the next pushes.
         give(answers)
         clients.answer_late()
         clients.resume_reading()

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from respraft.commands.registry import KEYSPACE_COMMANDS
-from respraft.engine.definition import Args, Definition
-from respraft.engine.documentation import group, published
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import Args, Definition
+from respraft.engine.catalog.documentation import group, published
+from respraft.engine.catalog.table import CommandTable
 from tests.costly.data import KEYS, LIBRARY, SCRIPT
 
 Option = tuple[int, ...]

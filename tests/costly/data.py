@@ -8,7 +8,7 @@ import random
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 
 KEYS: Final = {
     "string": ("string", "number", "huge number", "tiny number"),

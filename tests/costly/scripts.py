@@ -19,7 +19,7 @@ from benchmarks.table import markdown
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_COMMANDS_MAX
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import TooLong

@@ -24,8 +24,8 @@ from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.costs import CHECKED_BYTES_PER_STEP, STEPS_PER_ELEMENT
 from respraft.engine.budget import FIRST_TRY_BYTES_MAX, FIRST_TRY_TRANSACTION_WORK_MAX, FIRST_TRY_UNITS_MAX
+from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.definition import Args, Definition, Kind
 from respraft.engine.multi import encode_transaction, work_of
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.budget import TOUCHED_PER_HELD

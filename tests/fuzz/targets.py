@@ -22,7 +22,7 @@ from zlib import crc32
 from msgspec import structs
 
 from respraft.commands.registry import lookup
-from respraft.engine.definition import Kind
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import count_key, encode_counts, record_key
 from respraft.migration.commands import commands_of, divided

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import pytest
 
-from respraft.engine.definition import NO_AUTH, NO_SCRIPT, Definition, Kind
-from respraft.engine.documentation import categories
+from respraft.engine.catalog.definition import NO_AUTH, NO_SCRIPT, Definition, Kind
+from respraft.engine.catalog.documentation import categories
 from respraft.server.commands.table import COMMANDS
 from tests.integration import wire
 from tests.integration.cluster import Cluster

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from respraft.engine.sliced_reads import SLICE_ELEMENTS
+from respraft.engine.long.sliced_reads import SLICE_ELEMENTS
 from respraft.resp.large_replies import LARGE_ELEMENTS
 from respraft.server.connections.connection import GIVEN_UP_MS
 from tests.integration.cluster import Cluster

@@ -88,11 +88,15 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
     replace_code(cluster, REPOSITORY, clients, kept=kept)
     if release == "0.1.0":
         run_much(cluster, "mixed")
-    assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
+    if release in ("0.1.0", "0.2.0"):
+        assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
+    else:
+        assert run_long(cluster, cluster.others(kept)[0]) == 1
     with cluster.client(kept) as client:
         client.set("large", random.Random(0).randbytes(100_000))
     replace_code(cluster, old, clients, kept=kept)
-    assert not [path for node in cluster.nodes.values() for path in node.data.glob("state/*/*.blob")]
+    blobs = [path for node in cluster.nodes.values() for path in node.data.glob("state/*/*.blob")]
+    assert not blobs or release not in ("0.1.0", "0.2.0")
     replace_code(cluster, REPOSITORY, clients)
     eventually(lambda: cluster.status(1)["feature_level"] == FEATURE_LEVEL)
     run_much(cluster, "upgraded")

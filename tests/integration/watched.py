@@ -9,7 +9,7 @@ from typing import Final
 
 from respraft.cli.survey import survey
 from respraft.net.client import parse_server
-from respraft.server.stats.diagnosis import Verdict, judge
+from respraft.server.stats.diagnosis import Diagnosis, judge
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
@@ -37,10 +37,10 @@ class Watched:
         self.cluster.launch(node_id)
         self.cluster.wait_listening(node_id)
 
-    def expect(self, finding: str, alert: str = "", *, through: int = 1, **labels: str) -> Verdict:
+    def expect(self, finding: str, alert: str = "", *, through: int = 1, **labels: str) -> Diagnosis:
         """Wait until `respraft status` and the status page of a node have a finding, and an alert fires."""
 
-        def verdict_with_finding() -> Verdict | None:
+        def verdict_with_finding() -> Diagnosis | None:
             verdict = judge(survey(parse_server(address(self.cluster, through))))
             return verdict if finding in " ".join(verdict.findings) else None
 

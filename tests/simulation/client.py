@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from msgspec import structs
 
 from respraft.commands.registry import KEYSPACE
-from respraft.engine.definition import Definition, Kind
+from respraft.engine.catalog.definition import Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import Watched, decode_transaction, encode_transaction
 from respraft.raft.message import NodeId

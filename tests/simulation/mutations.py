@@ -45,7 +45,7 @@ from respraft.replica.proposer import Proposer
 from respraft.replica.read_barrier import ReadBarrier
 from respraft.replica.replica import Replica
 from respraft.replica.session import SessionTable
-from respraft.replica.status import Outcome, Output
+from respraft.replica.status import Applied, Output
 from respraft.storage.log_memory import MemoryLog
 from tests.simulation.faults import WITHOUT_NEWER
 from tests.simulation.simulation import Result, run_seed
@@ -523,7 +523,7 @@ def _state_and_index_in_two_writes() -> Sequence[Replacement]:
 
 
 def _effects_without_answers_are_dropped() -> Sequence[Replacement]:
-    def finish_turn(self: Replica) -> Outcome:
+    def finish_turn(self: Replica) -> Applied:
         outcome = original(self)
         return outcome if outcome.answers else structs.replace(outcome, effects=())
 

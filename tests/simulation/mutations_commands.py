@@ -6,7 +6,7 @@ from typing import Final
 
 from respraft.commands.registry import KEYSPACE
 from respraft.engine import executor
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.multi import Transaction, decode_transaction
 from respraft.resp.replies import Reply
 from tests.simulation.mutations import Mutation, Replacement

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.definition import Args, Definition
+from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.executor import Caller
 from respraft.keyspace import rows as rows_module
 from respraft.keyspace.database import Database

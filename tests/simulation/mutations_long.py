@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine import state_machine
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.executor import Executor
 from respraft.raft.message import Entry, Index
 from respraft.replica import reads

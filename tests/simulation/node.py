@@ -29,7 +29,7 @@ from respraft.replica.payload import size_of
 from respraft.replica.replica import Replica
 from respraft.replica.rollback_check import nonce_of
 from respraft.replica.state_machine import LongWrite, Verdict
-from respraft.replica.status import Identity, Outcome, ReplicaMessage
+from respraft.replica.status import Applied, Identity, ReplicaMessage
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -193,7 +193,7 @@ class WatchedReplica(Replica):
         super()._wait_for_state()
         self.watch_wrong_state()
 
-    def finish_turn(self) -> Outcome:
+    def finish_turn(self) -> Applied:
         outcome = super().finish_turn()
         if outcome.applied:
             self.watch_turn(outcome.applied, outcome.effects)

@@ -30,8 +30,8 @@ from respraft.config import (
     NodeConfig,
     PeerConfig,
 )
-from respraft.engine import long_reads
 from respraft.engine.effect_types import KeyEffect
+from respraft.engine.long import reads as long_reads
 from respraft.node.replies import give
 from respraft.node.snapshots import RETRY_S, UNSURE_S
 from respraft.raft.clock import PATIENCE_MS

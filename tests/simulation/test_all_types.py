@@ -8,7 +8,7 @@ import pytest
 
 from respraft.commands.registry import KEYSPACE
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.definition import INTERNAL, Kind
+from respraft.engine.catalog.definition import INTERNAL, Kind
 from respraft.resp.errors import ReplyError
 from tests.simulation import all_types
 from tests.simulation.simulation import Simulation

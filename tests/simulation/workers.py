@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from respraft.commands.registry import lookup
-from respraft.engine.acl import User, changed
-from respraft.engine.acl_users import DEFAULT
+from respraft.engine.acl.rules import User, changed
+from respraft.engine.acl.users import DEFAULT
 from respraft.engine.multi import encode_transaction
 from respraft.raft.message import NodeId
 from respraft.replica.answer import Refusal

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from respraft.engine.budget import Budget
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.effect_types import Effect
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.state_machine import Kept, LongWrite, TooLong

@@ -1,6 +1,6 @@
 """The users as this node knows them: logging in, checking what clients send, and ACL LOG.
 
-The rules are a part of the replicated state (`engine/acl_users.py`). Until somebody changes the user
+The rules are a part of the replicated state (`engine/acl/users.py`). Until somebody changes the user
 `default`, its password is that of the configuration (`client.requirepass`).
 
 A node checks a command when it arrives. This gives quick answers, and entries in ACL LOG. But the node may
@@ -20,14 +20,14 @@ from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
 from respraft.compat import CURRENT, Compat
-from respraft.engine.acl import Denial, User, changed, hash_of, unreadable_error
-from respraft.engine.acl_users import DEFAULT, Users, needs_check, original, refuse
-from respraft.engine.definition import CALLS, Args, Definition
+from respraft.engine.acl.rules import Denial, User, changed, hash_of, unreadable_error
+from respraft.engine.acl.users import DEFAULT, Users, needs_check, original, refuse
+from respraft.engine.catalog.definition import CALLS, Args, Definition
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DENIALS, USERS_CHANGED
 from respraft.engine.multi import NAME as TRANSACTION
-from respraft.engine.observations import LOGGED_BYTES_MAX
 from respraft.engine.outcomes import Observed, Outcome
-from respraft.engine.table import CommandTable
+from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
 from respraft.node.interface import EffectReceiver
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError, quoted, wrong_password

@@ -38,10 +38,10 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import Final, Protocol, TypeAlias
 
-from respraft.engine.acl_users import all_attributed, attributed, original, refuse
+from respraft.engine.acl.users import all_attributed, attributed, original, refuse
 from respraft.engine.blocking import PLAIN_TIMEOUT_MS_MAX
+from respraft.engine.catalog.definition import Args, Definition, Kind, keys_of
 from respraft.engine.command_stats import Meter
-from respraft.engine.definition import Args, Definition, Kind, keys_of
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import (
     DATABASE_CHANGED,
@@ -105,7 +105,7 @@ BATCH_BYTES_MAX: Final = 16 << 20
 """Memory of the clients whose tries may be one transaction."""
 
 BARRIER_PAUSE_S: Final = 0.01
-"""Average time between two barriers for new clients. The workers of a busy queue get an element before, so
+"""Average time between two barriers for new clients. The consumers of a busy queue get an element before, so
 they need none."""
 
 BARRIERS_AT_ONCE: Final = 100

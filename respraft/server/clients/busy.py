@@ -9,9 +9,9 @@ from functools import partial
 from typing import Any
 
 from respraft.config.schema import BUSY_REPLY_MS
-from respraft.engine.acl_users import original
-from respraft.engine.definition import ALLOW_BUSY, Args, Definition, Kind
-from respraft.engine.long_commands import Code, busy_with, code_in
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import ALLOW_BUSY, Args, Definition, Kind
+from respraft.engine.long.commands import Code, busy_with, code_in
 from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.pause import Check

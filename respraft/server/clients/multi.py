@@ -10,9 +10,9 @@ Effects cover the log up to the arrival of EXEC. The transaction has the rest ch
 from contextlib import suppress
 from typing import Final
 
-from respraft.engine.arguments import parse_database
-from respraft.engine.definition import NO_MULTI, Args, Definition, Kind
+from respraft.engine.catalog.definition import NO_MULTI, Args, Definition, Kind
 from respraft.engine.multi import ARGUMENTS_MAX, COMMANDS_MAX, Watched
+from respraft.engine.parsing.arguments import parse_database
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED, SimpleString
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from respraft.engine.definition import CALLS, WRITE, Args, Definition, Kind
+from respraft.engine.catalog.definition import CALLS, WRITE, Args, Definition, Kind
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import HELD, Transaction
 from respraft.server.runtime.deferred import Deferred

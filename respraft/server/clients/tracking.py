@@ -16,14 +16,14 @@ from collections import Counter, OrderedDict, deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, Protocol
 
-from respraft.engine.acl_users import original
-from respraft.engine.definition import CALLS, READONLY, Args, Definition, keys_of
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import CALLS, READONLY, Args, Definition, keys_of
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, KEY_READS, PLACE_BITS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import Observed
-from respraft.engine.table import CommandTable
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup

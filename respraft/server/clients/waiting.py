@@ -1,6 +1,6 @@
 """Waiting clients of a node that cannot serve them: blocked clients, subscribers and RAFT.WATCH.
 
-Drivers reconnect after a closed connection, but most error replies end a worker. So a waiting client never
+Drivers reconnect after a closed connection, but most error replies end a consumer. So a waiting client never
 gets a refusal (`server/runtime/refusals.py`): its connection is closed instead.
 
 A node that is cut off applies nothing, so its waiting clients would hear nothing. It closes them, and takes
@@ -10,7 +10,7 @@ no new ones, so that they move to another node. Other commands wait for a leader
 from collections.abc import Callable
 from typing import Final
 
-from respraft.engine.definition import Definition
+from respraft.engine.catalog.definition import Definition
 
 SUBSCRIBING: Final = frozenset([b"SUBSCRIBE", b"PSUBSCRIBE", b"SSUBSCRIBE", b"RAFT.WATCH"])
 

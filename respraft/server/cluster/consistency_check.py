@@ -151,7 +151,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Digest).decode
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class Finding(msgspec.Struct, frozen=True):
     """What the digests of one comparison show."""
 
     wrong: tuple[NodeId, ...] = ()
@@ -162,7 +162,7 @@ class Verdict(msgspec.Struct, frozen=True):
     """More digests would change nothing."""
 
 
-def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: bool = False) -> Verdict:
+def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: bool = False) -> Finding:
     """Compare the digests of the nodes that have sent theirs.
 
     Args:
@@ -176,9 +176,9 @@ def judge(digests: Mapping[NodeId, bytes], voters: Collection[NodeId], *, last: 
     complete = last or len(votes) == len(voters)
     if votes.count(common) * 2 > len(voters):
         wrong = tuple(sorted(node_id for node_id, digest in digests.items() if digest != common))
-        return Verdict(wrong, complete=complete)
+        return Finding(wrong, complete=complete)
     different = len(set(votes)) > 1 or UNREADABLE in votes
-    return Verdict(undecided=complete and different, complete=complete)
+    return Finding(undecided=complete and different, complete=complete)
 
 
 def successor(node_id: NodeId, voters: Collection[NodeId], failed: int) -> NodeId:
@@ -364,7 +364,7 @@ class ConsistencyCheck(BusReceiver):
     def _judge(self, index: Index) -> None:
         self._conclude(index, judge(self._received[index], voters_of(self._node)))
 
-    def _conclude(self, index: Index, verdict: Verdict) -> None:
+    def _conclude(self, index: Index, verdict: Finding) -> None:
         reported = self._reported.setdefault(index, set())
         news = [node_id for node_id in verdict.wrong if node_id not in reported]
         if verdict.undecided and NOBODY not in reported:

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, Protocol
 
-from respraft.engine.definition import Args
-from respraft.engine.long_commands import Code, busy_with, code_in
+from respraft.engine.catalog.definition import Args
+from respraft.engine.long.commands import Code, busy_with, code_in
 from respraft.node.node import ConsensusNode
 from respraft.node.replies import NodeClient
 from respraft.replica.answer import Answer

@@ -1,4 +1,4 @@
-"""ACL: users and what they may do. `engine/acl.py` has the rules."""
+"""ACL: users and what they may do. `engine/acl/rules.py` has the rules."""
 
 import logging
 import secrets
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from respraft.engine.acl import (
+from respraft.engine.acl.rules import (
     CATEGORIES,
     User,
     all_categories,
@@ -16,10 +16,10 @@ from respraft.engine.acl import (
     load_user,
     stored_form,
 )
-from respraft.engine.acl_users import DEFAULT, explain
-from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
-from respraft.engine.documentation import help_reply
-from respraft.engine.numbers import parse_int64
+from respraft.engine.acl.users import DEFAULT, explain
+from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
+from respraft.engine.catalog.documentation import help_reply
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Final
 
 from respraft.engine.blocking import parse_timeout_ms
-from respraft.engine.definition import ADMIN, ALLOW_BUSY, LOADING, NO_SCRIPT, STALE, Args, command
-from respraft.engine.documentation import help_reply
-from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64, parse_int64_within
+from respraft.engine.catalog.definition import ADMIN, ALLOW_BUSY, LOADING, NO_SCRIPT, STALE, Args, command
+from respraft.engine.catalog.documentation import help_reply
+from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64, parse_int64_within
 from respraft.logs import printable
 from respraft.net.unix_socket import path_in
 from respraft.resp.errors import ReplyError, quoted, syntax_error, wrong_subcommand

@@ -15,8 +15,8 @@ from typing import Any, Final, TypeAlias
 
 from respraft.commands.cluster import SLOTS
 from respraft.config import parse_address
-from respraft.engine.definition import ADMIN, LOADING, STALE, Args, command
-from respraft.engine.documentation import help_reply
+from respraft.engine.catalog.definition import ADMIN, LOADING, STALE, Args, command
+from respraft.engine.catalog.documentation import help_reply
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim

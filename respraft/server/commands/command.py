@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from respraft.compat import Compat
-from respraft.engine.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
-from respraft.engine.documentation import categories, command_docs, command_info, help_reply
-from respraft.engine.glob import compile_glob
-from respraft.engine.key_specs import KeyUse, has_counted_keys, key_uses
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
+from respraft.engine.catalog.documentation import categories, command_docs, command_info, help_reply
+from respraft.engine.catalog.key_specs import KeyUse, has_counted_keys, key_uses
+from respraft.engine.catalog.table import CommandTable
+from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply, SimpleString
 from respraft.server.commands.views import ClientView, ServerView

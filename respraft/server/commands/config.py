@@ -11,10 +11,10 @@ from typing import Final
 
 from respraft.commands.internal import OLD_NAMES, REPLICATED, has_setting, parse_setting, refused
 from respraft.config import Config, ConfigError
-from respraft.engine.acl_users import DEFAULT
-from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
-from respraft.engine.documentation import help_reply
-from respraft.engine.glob import compile_glob
+from respraft.engine.acl.users import DEFAULT
+from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
+from respraft.engine.catalog.documentation import help_reply
+from respraft.engine.parsing.glob import compile_glob
 from respraft.keyspace.settings import LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error

@@ -3,9 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from respraft.engine.acl_users import DEFAULT
-from respraft.engine.arguments import parse_database
-from respraft.engine.definition import (
+from respraft.engine.acl.users import DEFAULT
+from respraft.engine.catalog.definition import (
     ADMIN,
     ALLOW_BUSY,
     FAST,
@@ -16,7 +15,8 @@ from respraft.engine.definition import (
     Args,
     command,
 )
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.arguments import parse_database
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import (
     ReplyError,
     quoted,

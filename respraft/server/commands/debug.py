@@ -6,8 +6,18 @@ The rest of DEBUG is refused here, and the rest of MODULE in `unsupported.py`.
 from typing import Final
 
 from respraft import version
-from respraft.engine.definition import ADMIN, FAST, LOADING, NO_SCRIPT, READONLY, STALE, Args, Kind, command
-from respraft.engine.documentation import help_reply
+from respraft.engine.catalog.definition import (
+    ADMIN,
+    FAST,
+    LOADING,
+    NO_SCRIPT,
+    READONLY,
+    STALE,
+    Args,
+    Kind,
+    command,
+)
+from respraft.engine.catalog.documentation import help_reply
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.views import ClientView, ServerView

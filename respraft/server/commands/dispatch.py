@@ -6,7 +6,7 @@ the order of the client's commands. For example, SELECT applies to later command
 A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
 """
 
-from respraft.engine.definition import Args, Definition, Kind
+from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import HELD

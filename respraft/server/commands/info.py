@@ -19,9 +19,9 @@ import msgspec
 from respraft import version
 from respraft.config import TICK_MS, parse_address
 from respraft.config.memory import resident_bytes
-from respraft.engine.acl import CHANNEL, COMMAND, KEY
-from respraft.engine.definition import LOADING, STALE, command
-from respraft.engine.long_commands import OUTCOMES, READ, WRITE
+from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY
+from respraft.engine.catalog.definition import LOADING, STALE, command
+from respraft.engine.long.commands import OUTCOMES, READ, WRITE
 from respraft.logs import printable
 from respraft.resp.quoting import info_value, info_word
 from respraft.resp.replies import Reply, Verbatim

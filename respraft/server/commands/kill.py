@@ -1,7 +1,7 @@
 """The commands that end long commands (`server/cluster/kill.py`)."""
 
-from respraft.engine.definition import ALLOW_BUSY, NO_SCRIPT, Args, command
-from respraft.engine.long_commands import Code
+from respraft.engine.catalog.definition import ALLOW_BUSY, NO_SCRIPT, Args, command
+from respraft.engine.long.commands import Code
 from respraft.server.commands.raft import raft_command
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
 

@@ -7,8 +7,8 @@ size of the data.
 from typing import Final
 
 from respraft.config.memory import resident_bytes
-from respraft.engine.definition import LOADING, STALE, Args, command
-from respraft.engine.documentation import help_reply
+from respraft.engine.catalog.definition import LOADING, STALE, Args, command
+from respraft.engine.catalog.documentation import help_reply
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.commands.info import client_bytes, human
 from respraft.server.commands.views import ClientView, ServerView

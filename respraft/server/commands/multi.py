@@ -11,8 +11,8 @@ from functools import partial
 from typing import Final
 
 from respraft.config.memory import is_small
-from respraft.engine.acl_users import all_attributed
-from respraft.engine.definition import (
+from respraft.engine.acl.users import all_attributed
+from respraft.engine.catalog.definition import (
     ALL,
     ALLOW_BUSY,
     FAST,

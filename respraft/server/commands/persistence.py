@@ -5,7 +5,7 @@ scripts send them, and wait for LASTSAVE or INFO to change. Here a save writes t
 deletes the log entries that the state contains.
 """
 
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ADMIN,
     ALLOW_BUSY,
     FAST,

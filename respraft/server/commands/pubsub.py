@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ALL,
     LOADING,
     NO_SCRIPT,
@@ -15,8 +15,8 @@ from respraft.engine.definition import (
     Kind,
     command,
 )
-from respraft.engine.documentation import help_reply
-from respraft.engine.glob import compile_glob
+from respraft.engine.catalog.documentation import help_reply
+from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, wrong_arity
 from respraft.resp.replies import RESP2, Encoded, Push, Reply, Several, encode_all
 from respraft.server.clients.pause import Check

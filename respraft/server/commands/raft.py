@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from respraft.config import ConfigError, parse_address
-from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Function
-from respraft.engine.documentation import argument, help_reply, own_command
+from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Function
+from respraft.engine.catalog.documentation import argument, help_reply, own_command
 from respraft.raft.configuration import Member
 from respraft.raft.message import NOBODY, NodeId
 from respraft.replica.conf_change import AddMember, MoveMember, PromoteMember, RemoveMember

@@ -3,8 +3,8 @@
 
 from typing import Final
 
-from respraft.engine.documentation import argument
-from respraft.engine.numbers import parse_int64
+from respraft.engine.catalog.documentation import argument
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import syntax_error, wrong_arity
 from respraft.resp.replies import OK
 from respraft.server.commands.raft import raft_command, split_name

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from respraft.engine.definition import Args
-from respraft.engine.documentation import argument
+from respraft.engine.catalog.definition import Args
+from respraft.engine.catalog.documentation import argument
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, Verbatim
 from respraft.server.commands.raft import raft_command, split_name

@@ -1,8 +1,8 @@
 """RAFT.WATCH and RAFT.UNWATCH: follow the changes of keys (`server/pubsub/change_feed.py`)."""
 
-from respraft.engine.arguments import parse_from
-from respraft.engine.definition import LOADING, NO_MULTI, NO_SCRIPT, PUBSUB, STALE, Args
-from respraft.engine.documentation import argument, own_command
+from respraft.engine.catalog.definition import LOADING, NO_MULTI, NO_SCRIPT, PUBSUB, STALE, Args
+from respraft.engine.catalog.documentation import argument, own_command
+from respraft.engine.parsing.arguments import parse_from
 from respraft.resp.errors import syntax_error
 from respraft.resp.replies import OK, Push, Reply
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView

@@ -7,7 +7,7 @@ leader is a master. No node can be made a replica.
 
 from respraft.config import REPLICA, parse_address
 from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ADMIN,
     BLOCKING,
     FAST,
@@ -18,7 +18,7 @@ from respraft.engine.definition import (
     Args,
     command,
 )
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.raft.ready import Role
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import info_value

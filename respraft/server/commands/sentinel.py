@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from respraft.config import parse_address
-from respraft.engine.definition import ADMIN, LOADING, STALE, Args, Definition, Function
-from respraft.engine.documentation import argument, help_reply, own_command
+from respraft.engine.catalog.definition import ADMIN, LOADING, STALE, Args, Definition, Function
+from respraft.engine.catalog.documentation import argument, help_reply, own_command
 from respraft.engine.effects import MESSAGE
 from respraft.resp.errors import ReplyError, unknown_command
 from respraft.resp.quoting import info_value

@@ -3,10 +3,10 @@
 from itertools import accumulate
 from typing import Any, Final
 
+from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
+from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.command_stats import Usage
-from respraft.engine.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
-from respraft.engine.documentation import help_reply
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.commands.views import ClientView, ServerView

@@ -4,8 +4,8 @@ from typing import Final
 
 from respraft.commands import connection as anywhere
 from respraft.commands.registry import KEYSPACE_COMMANDS
-from respraft.engine.definition import defined_in
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import defined_in
+from respraft.engine.catalog.table import CommandTable
 from respraft.server.commands import (
     acl,
     cluster,

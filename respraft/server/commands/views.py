@@ -9,9 +9,9 @@ from typing import Final, Literal, Protocol, TypeAlias
 
 from respraft.compat import Compat
 from respraft.config import Config
-from respraft.engine.acl import User
-from respraft.engine.definition import Args
-from respraft.engine.table import CommandTable
+from respraft.engine.acl.rules import User
+from respraft.engine.catalog.definition import Args
+from respraft.engine.catalog.table import CommandTable
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.clients.auth import Accounts

@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from respraft.engine.definition import Definition
+from respraft.engine.catalog.definition import Definition
 from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
@@ -30,7 +30,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.clients.auth import still_allowed
-from respraft.server.clients.gate import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
+from respraft.server.clients.login_check import INPUT_BYTES_MAX, LIMITS, OUTPUT_BYTES_MAX
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.tracking import Tracking
 from respraft.server.clients.waiting import may_wait
@@ -169,7 +169,7 @@ class ClientConnection(ClientSocket):
         return server.pause.check(self, check) if server.pause.active else check
 
     def hold(self) -> None:
-        """Allow only what `Gate` allows, until the client has logged in."""
+        """Allow only what `LoginCheck` allows, until the client has logged in."""
         self._never_logged_in = True
         self._parser.limits = LIMITS
         self.authenticated = False

@@ -10,7 +10,7 @@ from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.busy import Busy
-from respraft.server.clients.gate import Gate
+from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
 from respraft.server.runtime.output_limits import OutputLimits
@@ -21,7 +21,7 @@ class Owner(ServerView, Protocol):
     """The server (`server/server.py`)."""
 
     busy: Busy
-    gate: Gate
+    gate: LoginCheck
     limited_log: LimitedLog
     output_limits: OutputLimits
     scheduler: Scheduler

@@ -21,13 +21,13 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from respraft.engine.acl import User
-from respraft.engine.acl_users import DEFAULT, all_attributed, attributed, original
+from respraft.engine.acl.rules import User
+from respraft.engine.acl.users import DEFAULT, all_attributed, attributed, original
+from respraft.engine.catalog.definition import CALLS, Definition, Kind
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
-from respraft.engine.definition import CALLS, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import encode_transaction
-from respraft.engine.table import CommandTable
 from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command

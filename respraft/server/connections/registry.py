@@ -14,7 +14,7 @@ from respraft.raft.message import NodeId
 from respraft.replica.answer import Answer
 from respraft.resp.errors import no_leader
 from respraft.resp.requests import RequestLimits
-from respraft.server.clients.gate import host_of
+from respraft.server.clients.login_check import host_of
 from respraft.server.cluster.fanout import client_id
 from respraft.server.connections.connection import ClientConnection
 from respraft.server.connections.interface import Owner, ReplicaView

@@ -21,7 +21,7 @@ from typing import cast
 from respraft.net.unix_socket import client_address
 from respraft.resp.replies import RESP2, encode
 from respraft.resp.requests import RequestParser
-from respraft.server.clients.gate import address_text, host_of
+from respraft.server.clients.login_check import address_text, host_of
 from respraft.server.commands.views import ReplyMode
 from respraft.server.connections.interface import Owner, Registry
 from respraft.server.connections.pipeline import RequestQueue

@@ -20,11 +20,11 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from respraft.costs import GLOB_STEPS_PER_ELEMENT
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
-from respraft.engine.glob import PatternMatcher
-from respraft.engine.packed_effects import PackedEffects
+from respraft.engine.long.packed_effects import PackedEffects
+from respraft.engine.parsing.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, Reply, encode, encode_all

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from respraft.engine.glob import PATTERN_BYTES_MAX, PatternMatcher
+from respraft.engine.parsing.glob import PATTERN_BYTES_MAX, PatternMatcher
 from respraft.resp.errors import ReplyError
 
 CHANNEL_BYTES_MAX: Final = 4096

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
-from respraft.engine.glob import PATTERN_BYTES_MAX
+from respraft.engine.parsing.glob import PATTERN_BYTES_MAX
 from respraft.raft.message import Count, NodeId
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.patterns import Patterns

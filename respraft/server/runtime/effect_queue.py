@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from respraft.engine.effect_types import Effect
 from respraft.engine.effects import PLACE_BITS
-from respraft.engine.packed_effects import PackedEffects
+from respraft.engine.long.packed_effects import PackedEffects
 from respraft.node.interface import EffectReceiver
 from respraft.resp.replies import OK
 from respraft.server.runtime.deferred import Deferred

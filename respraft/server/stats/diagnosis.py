@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import Final
 
 from respraft.config.values import MIB
-from respraft.engine.long_commands import WRITE
+from respraft.engine.long.commands import WRITE
 from respraft.net.certificates import expiry_text
 from respraft.peer.failure import Cause
 from respraft.raft.clock import TOLERANCE_MS
@@ -103,7 +103,7 @@ _HEADLINES: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class Diagnosis:
     """What an operator should know first."""
 
     weight: Weight
@@ -157,11 +157,11 @@ class Cluster:
         """False if only one node is known, and it has no members."""
 
 
-def judge(nodes: Sequence[NodeView]) -> Verdict:
+def judge(nodes: Sequence[NodeView]) -> Diagnosis:
     """Say whether the cluster works, what is wrong, and what to do."""
     cluster = Cluster(nodes)
     said = [(weight, text) for weight, check in _CHECKS for text in check(cluster)]
-    return Verdict(
+    return Diagnosis(
         min((weight for weight, _ in said), default=Weight.NOTE),
         [text for weight, text in said if weight is not Weight.NOTE],
         [text for weight, text in said if weight is Weight.NOTE],

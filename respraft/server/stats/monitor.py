@@ -9,8 +9,8 @@ too slowly is disconnected, as a subscriber is.
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol
 
-from respraft.engine.definition import ADMIN, Args, Definition
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import ADMIN, Args, Definition
+from respraft.engine.catalog.table import CommandTable
 from respraft.net.unix_socket import path_in
 from respraft.resp.quoting import quote
 from respraft.server.runtime.output_limits import OutputLimits, Subscriber

@@ -33,7 +33,7 @@ class LongCommand:
     """A command that runs in a worker, or waits for one. It has no arguments, because anybody may see it."""
 
     kind: str
-    """`WRITE` or `READ` of `engine/long_commands.py`."""
+    """`WRITE` or `READ` of `engine/long/commands.py`."""
     name: str
     age_ms: int
 

@@ -13,9 +13,9 @@ from typing import Final, Protocol
 import msgspec
 
 from respraft.config import ClientConfig
-from respraft.engine.acl_users import original
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import SKIP_SLOWLOG, Args, Definition
 from respraft.engine.command_stats import SLOW_MAX, Meter
-from respraft.engine.definition import SKIP_SLOWLOG, Args, Definition
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction, first_arguments, is_slow_to_decode
 from respraft.replica.command_group import CommandGroup

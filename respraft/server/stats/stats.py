@@ -9,7 +9,7 @@ from typing import Any
 from respraft.config import ClientConfig
 from respraft.config.memory import host_bytes, resident_bytes, shortage
 from respraft.engine.command_stats import Meter
-from respraft.engine.scripting import ScriptUsage
+from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.net.resolver import RESOLVER
 from respraft.node.node import ConsensusNode

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.long_commands import READ, WRITE, name_of
+from respraft.engine.long.commands import READ, WRITE, name_of
 from respraft.node.node import ConsensusNode
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus

@@ -1,7 +1,7 @@
 """A data type that exists only in tests. This file and a line in the table are all that it needs."""
 
 from respraft.commands.types.data_type import DataType
-from respraft.engine.definition import FIRST, WRITE, command
+from respraft.engine.catalog.definition import FIRST, WRITE, command
 from respraft.keyspace.collection import Value
 from respraft.rdb.primitives import BadValue
 

@@ -4,7 +4,7 @@ import random
 import shlex
 
 from respraft.commands.registry import lookup
-from respraft.engine.definition import Kind
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine

@@ -7,8 +7,8 @@ import pytest
 
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
 from respraft.commands.types.table import TYPES
-from respraft.engine.definition import defined_in
-from respraft.engine.documentation import group
+from respraft.engine.catalog.definition import defined_in
+from respraft.engine.catalog.documentation import group
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.migration.export import export

@@ -24,9 +24,9 @@ from hypothesis import strategies as st
 
 from respraft.commands.registry import KEYSPACE_COMMANDS
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.definition import Definition, Kind
+from respraft.engine.catalog.definition import Definition, Kind
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DATABASE_CHANGED
-from respraft.engine.table import CommandTable
 from respraft.keyspace.lists import spend_nothing
 from respraft.keyspace.settings import DEFAULTS
 from respraft.rdb.dump import unseal, version_of

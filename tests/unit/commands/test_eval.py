@@ -9,8 +9,8 @@ from respraft import compat
 from respraft.commands import functions
 from respraft.commands.registry import lookup
 from respraft.costs import CODE_BYTES_PER_ELEMENT
-from respraft.engine import scripting
 from respraft.engine.outcomes import NeedsLog
+from respraft.engine.scripts import scripting
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.lua.interpreter import DEFAULT_LIMITS, Interpreter, Limits, too_much_work
 from respraft.resp.errors import ReplyError

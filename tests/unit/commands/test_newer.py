@@ -5,10 +5,10 @@ import re
 
 import pytest
 
-from respraft.engine.acl import User, changed
-from respraft.engine.definition import Definition, keys_of
-from respraft.engine.documentation import command_info
-from respraft.engine.key_specs import key_uses
+from respraft.engine.acl.rules import User, changed
+from respraft.engine.catalog.definition import Definition, keys_of
+from respraft.engine.catalog.documentation import command_info
+from respraft.engine.catalog.key_specs import key_uses
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.server.commands.table import COMMANDS

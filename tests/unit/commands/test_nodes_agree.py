@@ -7,8 +7,8 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.engine.effects import ALL_EFFECTS, DENIALS, KEY_READS
 from respraft.engine.multi import encode_transaction
-from respraft.engine.numbers import INT64_MAX
 from respraft.engine.outcomes import replies_of
+from respraft.engine.parsing.numbers import INT64_MAX
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.replies import RESP3, encode, is_nil
 from respraft.storage.state_memory import MemoryStateStore

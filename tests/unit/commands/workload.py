@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from respraft import version
 from respraft.commands.registry import lookup
-from respraft.engine.batch import by_columns
+from respraft.engine.calls import by_columns
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.resp.replies import RESP2, RESP3, encode_all

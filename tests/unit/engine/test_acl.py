@@ -7,8 +7,8 @@ from typing import Final
 import pytest
 
 from respraft import compat
-from respraft.engine.acl import CATEGORIES, User, changed, load_user, stored_form
-from respraft.engine.definition import Definition
+from respraft.engine.acl.rules import CATEGORIES, User, changed, load_user, stored_form
+from respraft.engine.catalog.definition import Definition
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import REFERENCE, RedisServer, reference
 

@@ -5,10 +5,10 @@
 
 import pytest
 
-from respraft.engine.acl import User, changed
-from respraft.engine.acl_users import AS, attributed
-from respraft.engine.definition import Definition, keys_of
-from respraft.engine.key_specs import key_uses
+from respraft.engine.acl.rules import User, changed
+from respraft.engine.acl.users import AS, attributed
+from respraft.engine.catalog.definition import Definition, keys_of
+from respraft.engine.catalog.key_specs import key_uses
 from respraft.engine.multi import encode_transaction
 from respraft.replica.columns import Columns
 from respraft.resp.errors import ReplyError

@@ -10,9 +10,9 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine import budget as limits
-from respraft.engine import sliced_reads
-from respraft.engine.definition import Kind
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.effects import KEY_READS
+from respraft.engine.long import sliced_reads
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import budget, keyspace, member_rows

@@ -8,7 +8,7 @@ import pytest
 from respraft.compat import CURRENT
 from respraft.costs import PENDING_ELEMENTS
 from respraft.engine.budget import READ_WORK_MAX, TRANSACTION_WORK_MAX
-from respraft.engine.definition import Args, defined
+from respraft.engine.catalog.definition import Args, defined
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK
 from tests.costly.search import Search, Steps
@@ -122,7 +122,7 @@ def test_a_script_that_only_reads_has_the_limit_of_other_scripts() -> None:
 
 def test_commands_with_a_batch_function_have_no_weight() -> None:
     """Each node forms its own batches, and a batch charges nothing."""
-    assert [each.name for each in defined() if each.batch is not None and each.work] == []
+    assert [each.name for each in defined() if each.series is not None and each.work] == []
 
 
 @pytest.mark.slow

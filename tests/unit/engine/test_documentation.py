@@ -6,8 +6,8 @@ import hiredis
 import pytest
 
 from respraft.compat import at_level
-from respraft.engine.definition import Definition
-from respraft.engine.documentation import command_docs, command_info, syntax
+from respraft.engine.catalog.definition import Definition
+from respraft.engine.catalog.documentation import command_docs, command_info, syntax
 from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import FROZEN, REFERENCE, reference

@@ -6,8 +6,8 @@ import pytest
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine import budget
-from respraft.engine.acl import User, changed
-from respraft.engine.acl_users import AS
+from respraft.engine.acl.rules import User, changed
+from respraft.engine.acl.users import AS
 from respraft.engine.outcomes import replies_of
 from respraft.replica.state_machine import InWorker
 from respraft.resp.replies import RESP3, encode

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.engine.budget import TRANSACTION_WORK_MAX
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from respraft.engine.glob import PATTERN_BYTES_MAX, STEPS_MAX, compile_glob
+from respraft.engine.parsing.glob import PATTERN_BYTES_MAX, STEPS_MAX, compile_glob
 from respraft.resp.errors import ReplyError
 
 LETTERS = "ab*?[]^-\\"

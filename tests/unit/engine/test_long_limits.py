@@ -8,11 +8,11 @@ import pytest
 from respraft.commands.registry import KEYSPACE, KEYSPACE_COMMANDS, lookup
 from respraft.engine import budget as limits
 from respraft.engine import executor
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import ALL_EFFECTS
+from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.multi import decode_transaction, encode_transaction, first_arguments, is_larger
-from respraft.engine.packed_effects import PackedEffects
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.engine.table import CommandTable
 from respraft.replica.state_machine import TooLong
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP3, encode

@@ -5,8 +5,8 @@ from typing import Final
 import pytest
 
 from respraft.compat import CURRENT, at_level
-from respraft.engine.acl import User, changed, load_user, stored_form
-from respraft.engine.acl_users import all_attributed
+from respraft.engine.acl.rules import User, changed, load_user, stored_form
+from respraft.engine.acl.users import all_attributed
 from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK

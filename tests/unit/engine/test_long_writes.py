@@ -6,13 +6,13 @@ from typing import Final
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.engine.definition import Args
+from respraft.engine.catalog.definition import Args
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import KEY_READS, LIST_EVENT, MESSAGE, SHARD_MESSAGE, STRING_EVENT
-from respraft.engine.long_commands import SHOWN_CALLS_MAX, Code, code_in, error_of
+from respraft.engine.long.commands import SHOWN_CALLS_MAX, Code, code_in, error_of
+from respraft.engine.long.packed_effects import PACK_EFFECTS
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import Observed
-from respraft.engine.packed_effects import PACK_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.keyspace import STALE_BYTES_MAX, Keyspace
 from respraft.keyspace.row_cache import EVICTED_AT_ONCE

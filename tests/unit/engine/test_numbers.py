@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.engine.numbers import (
+from respraft.engine.parsing.numbers import (
     INT64_MAX,
     INT64_MIN,
     add_long_doubles,

@@ -5,9 +5,9 @@ import logging
 import pytest
 
 from respraft.commands.functions import _encode, _Stored
-from respraft.engine import scripting
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.engine.outcomes import NeedsLog
+from respraft.engine.scripts import scripting
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, FlatMap
 from tests.unit.engine.test_multi import NOON, Session

@@ -8,12 +8,13 @@ from respraft.commands import sorted_set_ranges
 from respraft.commands.cluster import slot_of
 from respraft.commands.registry import lookup
 from respraft.costs import READ_ELEMENT_BYTES
-from respraft.engine import budget, sliced_reads
+from respraft.engine import budget
 from respraft.engine.budget import ENTRY_READ_BYTES_MAX
 from respraft.engine.effects import KEY_READS
+from respraft.engine.long import sliced_reads
 from respraft.engine.multi import encode_transaction
-from respraft.engine.observations import Observations
 from respraft.engine.outcomes import Observed
+from respraft.engine.scripts.observations import Observations
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, InWorker

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.engine.acl_users import AS
+from respraft.engine.acl.users import AS
 from respraft.engine.budget import COMMAND_BYTES_MAX, READ_WORK_MAX, TURN_BYTES_MAX, WRITE_WORK_MAX
+from respraft.engine.catalog.definition import ALL, FIRST, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.definition import ALL, FIRST, Definition, Kind
 from respraft.engine.state_machine import (
     EXPIRED_KEYS_BESIDES,
     EXPIRED_KEYS_MAX,

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from respraft.commands.registry import lookup
+from respraft.engine.catalog.definition import ALL, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.definition import ALL, Definition, Kind
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.record import (
     ELEMENTS,

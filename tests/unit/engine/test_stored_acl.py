@@ -6,8 +6,8 @@ from typing import Final
 import pytest
 
 from respraft import compat
-from respraft.engine.acl import User, changed, is_normal, load_user, stored_form
-from respraft.engine.definition import Definition
+from respraft.engine.acl.rules import User, changed, is_normal, load_user, stored_form
+from respraft.engine.catalog.definition import Definition
 from respraft.engine.multi import encode_transaction
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK

@@ -7,10 +7,10 @@ import pytest
 from respraft.commands.registry import lookup
 from respraft.compat import at_level
 from respraft.engine.budget import READ_WORK_MAX, WRITE_WORK_MAX
-from respraft.engine.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
-from respraft.engine.documentation import published, published_at
+from respraft.engine.catalog.definition import FIRST, FLAG_NAMES, Definition, Kind, counted, keys_of
+from respraft.engine.catalog.documentation import published, published_at
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.engine.table import CommandTable
 from respraft.resp.errors import ReplyError
 from respraft.server.commands.table import COMMANDS
 from respraft.storage.state_memory import MemoryStateStore

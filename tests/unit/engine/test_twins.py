@@ -9,8 +9,8 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine import budget as limits
-from respraft.engine.batch import by_columns
-from respraft.engine.definition import Kind
+from respraft.engine.calls import by_columns
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.effects import ALL_EFFECTS, LIST_EVENT, NEW_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine

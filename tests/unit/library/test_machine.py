@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from respraft.engine.documentation import categories, command_docs, command_info, syntax
+from respraft.engine.catalog.documentation import categories, command_docs, command_info, syntax
 from respraft.library import machine as machine_module
 from respraft.library.commands import OwnCommand, command, to_reply
 from respraft.library.errors import CommandError

@@ -16,7 +16,7 @@ from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Reports
 from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
 from respraft.resp.replies import OK
-from respraft.server.clients.gate import Gate
+from respraft.server.clients.login_check import LoginCheck
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.stats import metrics
@@ -135,7 +135,7 @@ def visitors(
         expel=ignore,
         flush=ignore,
     )
-    found = Visitors(accounts, Gate(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
+    found = Visitors(accounts, LoginCheck(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
     return lambda host, authorization: found.admits(host, site, authorization)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine import budget
-from respraft.engine.definition import Kind
+from respraft.engine.catalog.definition import Kind
 from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import NeedsLog
 from respraft.keyspace import sorted_sets

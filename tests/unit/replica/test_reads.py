@@ -2,7 +2,7 @@
 
 from respraft.config import TICK_MS
 from respraft.engine.budget import TURN_BYTES_MAX
-from respraft.engine.sliced_reads import SLICE_ELEMENTS
+from respraft.engine.long.sliced_reads import SLICE_ELEMENTS
 from respraft.raft.message import HeartbeatRequest, HeartbeatResponse, ReadIndexRequest, ReadIndexResponse
 from respraft.replica.answer import Refusal
 from respraft.resp.replies import OK

@@ -9,7 +9,7 @@ from typing import cast
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.engine.effects import ALL_EFFECTS, PENDING_CHANGED
 from respraft.engine.multi import encode_transaction
 from respraft.engine.ready_keys import ReadyKeys

@@ -11,12 +11,12 @@ from typing import cast
 import pytest
 
 from respraft.config import Config
-from respraft.engine.observations import LOGGED_BYTES_MAX
+from respraft.engine.scripts.observations import LOGGED_BYTES_MAX
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
-from respraft.server.clients.gate import (
+from respraft.server.clients.login_check import (
     COMMANDS_MAX,
     DENIED_COMMANDS_MAX,
     INPUT_BYTES_MAX,

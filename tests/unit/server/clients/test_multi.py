@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 from respraft.commands.registry import lookup
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import QUEUED
 from respraft.server.clients import multi as module

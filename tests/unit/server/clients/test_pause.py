@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.engine.definition import Definition
+from respraft.engine.catalog.definition import Definition
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import Transaction
 from respraft.server.clients.pause import Pause

@@ -12,7 +12,7 @@ from respraft.server.cluster.consistency_check import (
     ROWS_AT_ONCE,
     UNREADABLE,
     Digests,
-    Verdict,
+    Finding,
     judge,
     successor,
 )
@@ -24,28 +24,28 @@ Rows = list[tuple[bytes, bytes]]
 @pytest.mark.parametrize(
     ("digests", "verdict"),
     [
-        ({1: b"a", 2: b"a", 3: b"a"}, Verdict(complete=True)),
-        ({1: b"a", 2: b"b", 3: b"a"}, Verdict((2,), complete=True)),
-        ({1: b"a", 2: b"b", 3: b"c"}, Verdict(undecided=True, complete=True)),
-        ({1: b"a", 2: b"b"}, Verdict()),  # Node 3 may decide.
-        ({1: b"a", 3: b"a"}, Verdict()),
-        ({1: b"a", 3: b"a", 4: b"b"}, Verdict((4,))),  # A learner has no vote, but may be wrong.
-        ({}, Verdict()),
+        ({1: b"a", 2: b"a", 3: b"a"}, Finding(complete=True)),
+        ({1: b"a", 2: b"b", 3: b"a"}, Finding((2,), complete=True)),
+        ({1: b"a", 2: b"b", 3: b"c"}, Finding(undecided=True, complete=True)),
+        ({1: b"a", 2: b"b"}, Finding()),  # Node 3 may decide.
+        ({1: b"a", 3: b"a"}, Finding()),
+        ({1: b"a", 3: b"a", 4: b"b"}, Finding((4,))),  # A learner has no vote, but may be wrong.
+        ({}, Finding()),
         # Nodes that cannot read their rows have no state in common.
-        ({1: UNREADABLE, 2: b"a", 3: b"a"}, Verdict((1,), complete=True)),
-        ({1: UNREADABLE, 2: UNREADABLE, 3: b"a"}, Verdict(undecided=True, complete=True)),
-        ({1: UNREADABLE, 2: UNREADABLE, 3: UNREADABLE}, Verdict(undecided=True, complete=True)),
+        ({1: UNREADABLE, 2: b"a", 3: b"a"}, Finding((1,), complete=True)),
+        ({1: UNREADABLE, 2: UNREADABLE, 3: b"a"}, Finding(undecided=True, complete=True)),
+        ({1: UNREADABLE, 2: UNREADABLE, 3: UNREADABLE}, Finding(undecided=True, complete=True)),
     ],
 )
 def test_a_node_is_wrong_if_a_majority_of_the_voters_has_another_digest(
-    digests: dict[int, bytes], verdict: Verdict
+    digests: dict[int, bytes], verdict: Finding
 ) -> None:
     assert judge(digests, (1, 2, 3)) == verdict
 
 
 def test_two_voters_that_differ_are_not_judged() -> None:
-    assert judge({1: b"a", 2: b"b"}, (1, 2)) == Verdict(undecided=True, complete=True)
-    assert judge({1: b"a", 2: b"b"}, (1, 2, 3), last=True) == Verdict(undecided=True, complete=True)
+    assert judge({1: b"a", 2: b"b"}, (1, 2)) == Finding(undecided=True, complete=True)
+    assert judge({1: b"a", 2: b"b"}, (1, 2, 3), last=True) == Finding(undecided=True, complete=True)
 
 
 @pytest.mark.parametrize("wrong", [{1}, {1, 2}, {4, 5}, {1, 3}])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
 from respraft.server.cluster.fanout import WAIT_S, FanOut, client_id

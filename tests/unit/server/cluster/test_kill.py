@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from respraft.engine.definition import Args
-from respraft.engine.long_commands import Code
+from respraft.engine.catalog.definition import Args
+from respraft.engine.long.commands import Code
 from respraft.engine.multi import encode_transaction
 from respraft.node.replies import NodeClient
 from respraft.replica.answer import Answer, Refusal

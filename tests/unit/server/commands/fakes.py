@@ -10,9 +10,9 @@ from typing import cast
 
 from respraft.compat import CURRENT
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
-from respraft.engine.acl import User
+from respraft.engine.acl.rules import User
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
-from respraft.engine.table import CommandTable
 from respraft.net.limited_log import LimitedLog
 from respraft.raft.ready import Role
 from respraft.replica.conf_change import Action
@@ -22,7 +22,7 @@ from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
-from respraft.server.clients.gate import Gate
+from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import Tracking, TrackingTable
@@ -344,7 +344,7 @@ class FakeServer:
         )
         self.accounts = make_accounts(config.client.requirepass, table)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
-        self.gate = Gate(config.client, table, self.accounts)
+        self.gate = LoginCheck(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.pause = Pause(timers, ignore)

@@ -10,12 +10,12 @@ from typing import Any, cast
 import pytest
 
 from respraft.config import ClientConfig
-from respraft.engine.acl import User
-from respraft.engine.definition import Definition, Kind
+from respraft.engine.acl.rules import User
+from respraft.engine.catalog.definition import Definition, Kind
+from respraft.engine.catalog.table import CommandTable
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.outcomes import NeedsLog
-from respraft.engine.table import CommandTable
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.columns import UNIFORM_MIN

@@ -5,10 +5,10 @@ from unittest.mock import patch
 
 import pytest
 
-from respraft.engine.acl import User, changed
+from respraft.engine.acl.rules import User, changed
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import PLACE_BITS, SETTINGS_CHANGED, STRING_EVENT
-from respraft.engine.packed_effects import PACK_EFFECTS, pack
+from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Push, encode
 from respraft.server.pubsub import change_feed as module

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from respraft.engine.glob import PATTERN_BYTES_MAX, PatternMatcher
+from respraft.engine.parsing.glob import PATTERN_BYTES_MAX, PatternMatcher
 from respraft.resp.errors import ReplyError
 from respraft.server.pubsub.patterns import CHANNEL_BYTES_MAX, COMPILED_BYTES_MAX, Patterns
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT, LIST_EVENT, STRING_EVENT
-from respraft.engine.packed_effects import PACK_EFFECTS, pack
+from respraft.engine.long.packed_effects import PACK_EFFECTS, pack
 from respraft.node.interface import EffectReceiver
 from respraft.server.runtime.effect_queue import PORTION, QUEUED_MAX, EffectQueue
 

@@ -9,9 +9,9 @@ from typing import Final
 
 import msgspec
 
-from respraft.engine.acl_users import original
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import Args
 from respraft.engine.command_stats import Meter, Usage
-from respraft.engine.definition import Args
 from respraft.engine.executor import Executor
 from respraft.engine.key_stats import Extent
 from respraft.engine.multi import NAME as TRANSACTION

@@ -10,11 +10,11 @@ Nested commands and the reads in a log entry are not sliced, because the state m
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from respraft.engine.acl import User
-from respraft.engine.acl_users import AS, DEFAULT
+from respraft.engine.acl.rules import User
+from respraft.engine.acl.users import AS, DEFAULT
+from respraft.engine.catalog.definition import Args
 from respraft.engine.charges import spend_on_elements
 from respraft.engine.context import Context
-from respraft.engine.definition import Args
 from respraft.engine.key_scan import all_keys, scan_keys
 from respraft.keyspace.collection import Value
 from respraft.resp.earlier_double import with_earlier_doubles

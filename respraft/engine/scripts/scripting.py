@@ -16,13 +16,10 @@ from xxhash import xxh64_intdigest
 
 from respraft.compat import Compat
 from respraft.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
-from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User
-from respraft.engine.acl_users import refuse
+from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY, Denial, User
+from respraft.engine.acl.users import refuse
 from respraft.engine.budget import LOAD_UNITS_MAX
-from respraft.engine.charges import spend_on_code
-from respraft.engine.command_stats import Meter
-from respraft.engine.context import CannotUndo, Context
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     DRAWS,
     NO_AUTH,
     NO_SCRIPT,
@@ -33,13 +30,16 @@ from respraft.engine.definition import (
     Kind,
     keys_of,
 )
+from respraft.engine.catalog.documentation import published, published_at
+from respraft.engine.charges import spend_on_code
+from respraft.engine.command_stats import Meter
+from respraft.engine.context import CannotUndo, Context
 from respraft.engine.disk_full import NO_ROOM
-from respraft.engine.documentation import published, published_at
 from respraft.engine.effects import DENIALS, KEY_READS
-from respraft.engine.numbers import parse_int64
-from respraft.engine.observations import Observations
-from respraft.engine.resolver import Resolver
-from respraft.engine.script_commands import AT_ALL_LEVELS, newer_command
+from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.resolver import CommandResolver
+from respraft.engine.scripts.commands import AT_ALL_LEVELS, newer_command
+from respraft.engine.scripts.observations import Observations
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import FORGOTTEN
 from respraft.lua import functions
@@ -149,7 +149,7 @@ class Scripting:
     """One for each keyspace. Scripts use it one after the other."""
 
     def __init__(
-        self, ctx: Context, resolver: Resolver, call: Callable[[Definition, Args], Reply], meter: Meter
+        self, ctx: Context, resolver: CommandResolver, call: Callable[[Definition, Args], Reply], meter: Meter
     ) -> None:
         """Make no interpreter before the first script. `call` runs the commands of scripts."""
         self.show: Callable[[int, Args], None] | None = None

@@ -23,10 +23,10 @@ from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat
-from respraft.engine.definition import INTERNAL, NO_AUTH, Args, Definition, defined
-from respraft.engine.documentation import categories, published, published_at
-from respraft.engine.glob import PatternMatcher
-from respraft.engine.key_specs import key_uses
+from respraft.engine.catalog.definition import INTERNAL, NO_AUTH, Args, Definition, defined
+from respraft.engine.catalog.documentation import categories, published, published_at
+from respraft.engine.catalog.key_specs import key_uses
+from respraft.engine.parsing.glob import PatternMatcher
 from respraft.resp.errors import ReplyError, quoted
 
 CATEGORIES: Final = (

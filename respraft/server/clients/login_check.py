@@ -8,8 +8,8 @@ get an error and are closed.
 from typing import Final
 
 from respraft.config import KIB, ClientConfig, is_loopback
-from respraft.engine.definition import NO_AUTH, Args, Definition
-from respraft.engine.table import CommandTable
+from respraft.engine.catalog.definition import NO_AUTH, Args, Definition
+from respraft.engine.catalog.table import CommandTable
 from respraft.resp.errors import ReplyError, not_authenticated
 from respraft.resp.requests import RequestLimits
 from respraft.server.clients.auth import Accounts
@@ -40,7 +40,7 @@ ignores the replies to its first two commands (CLIENT SETINFO). The third reply 
 user."""
 
 
-class Gate:
+class LoginCheck:
     """The rules of one node. While a client has not logged in, `check` replaces the check of the command
     table."""
 

@@ -13,8 +13,8 @@ change.
 from typing import Final
 
 from respraft.compat import NEW_CLUSTER
-from respraft.engine.acl import CHANNEL, COMMAND, KEY, Denial, User, is_normal, load_user
-from respraft.engine.definition import CALLS, INTERNAL, Args, Definition, Kind
+from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY, Denial, User, is_normal, load_user
+from respraft.engine.catalog.definition import CALLS, INTERNAL, Args, Definition, Kind
 from respraft.keyspace.system_tables import SystemTable
 from respraft.resp.errors import ReplyError, quoted
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from respraft.compat import CURRENT, Compat
-from respraft.engine.definition import (
+from respraft.engine.catalog.definition import (
     ADMIN,
     FAST,
     FLAG_NAMES,
@@ -171,7 +171,7 @@ def categories(definition: Definition, compat: Compat = CURRENT) -> list[str]:
 
 
 def key_specifications(definition: Definition) -> list[dict[str, Any]]:
-    """Return where the keys of the command are, and what it does with them (`key_specs.py`)."""
+    """Return where the keys of the command are, and what it does with them (`catalog/key_specs.py`)."""
     specifications: list[dict[str, Any]] = _facts(definition)["key_specifications"]
     return specifications
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from respraft.commands.registry import lookup
 from respraft.compat import FEATURE_LEVEL
 from respraft.engine.budget import TURN_BYTES_MAX
-from respraft.engine.definition import Args, Definition, Kind
+from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS, GENERIC_EVENT, STRING_EVENT
 from respraft.engine.multi import encode_transaction

@@ -1,7 +1,7 @@
 """What a command does with each of its keys: for ACL rules, and for COMMAND GETKEYSANDFLAGS.
 
-Redis publishes this as key specifications (`documentation.py`): where the keys are, and flags such as `RO`,
-`access` or `update`. For a few commands the flags depend on the options. These have a function here.
+Redis publishes this as key specifications (`catalog/documentation.py`): where the keys are, and flags such as
+`RO`, `access` or `update`. For a few commands the flags depend on the options. These have a function here.
 
 ACL rules must not miss a key. So a key that only the command's own definition finds counts as well, with
 all flags.
@@ -10,8 +10,8 @@ all flags.
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from respraft.engine.definition import COUNT_DIGITS, Args, Definition, keys_of
-from respraft.engine.documentation import key_specifications
+from respraft.engine.catalog.definition import COUNT_DIGITS, Args, Definition, keys_of
+from respraft.engine.catalog.documentation import key_specifications
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
 """The options of SET and DELEX that look at the value of the key."""

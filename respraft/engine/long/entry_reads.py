@@ -5,7 +5,7 @@ these writes in the same entry, so the entry cannot wait. A read that does not f
 
 * runs in a later turn, if no write of its own client follows it,
 * or else in a worker, together with the further reads of its client. The state is copied once, at the first
-  such read. The worker repeats the writes from there on, with the reads between them (`long_reads.py`).
+  such read. The worker repeats the writes from there on, with the reads between them (`long/reads.py`).
 
 The first read that reaches a limit for work may be a runaway, so its client has a worker of its own. All
 other clients share one.
@@ -14,7 +14,7 @@ other clients share one.
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from respraft.engine.batch import Calls
+from respraft.engine.calls import Calls
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import AttachedRead, Pipeline
 from respraft.storage.state_batches import Step

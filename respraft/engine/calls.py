@@ -1,7 +1,7 @@
-"""Lists of commands that are ready to run, and the batches among them.
+"""Lists of commands that are ready to run, and the series among them.
 
-A batch is a series of consecutive calls of one command that has a `BatchFunction`, with equally many
-arguments and in one database. Batches carry the throughput of pipelines. The records of all other commands
+A series consists of consecutive calls of one command that has a `SeriesFunction`, with equally many
+arguments and in one database. Series carry the throughput of pipelines. The records of all other commands
 are read from the store in advance, in one call for each database.
 """
 
@@ -9,8 +9,8 @@ from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Final
 
-from respraft.engine.acl import User
-from respraft.engine.definition import FIRST, Args, Definition, Kind, keys_of
+from respraft.engine.acl.rules import User
+from respraft.engine.catalog.definition import FIRST, Args, Definition, Kind, keys_of
 from respraft.keyspace.database import Database
 from respraft.replica.columns import UNIFORM_MIN, Columns, columns_of
 
@@ -39,7 +39,7 @@ class Calls:
         """Whose ACL rules hold for each command; None if there are none to check. Empty: None for all."""
         self._commands: Final = commands
         self._rows: list[Args] = []
-        self._ends = [0] * len(definitions)  # For each command: the position after its batch, or 0.
+        self._ends = [0] * len(definitions)  # For each command: the position after its series, or 0.
         self._single_until = 0
 
     def rows(self) -> list[Args]:
@@ -49,18 +49,18 @@ class Calls:
         return self._rows
 
     def columns(self, start: int, end: int) -> list[list[bytes]]:
-        """Return the first arguments of a batch, its second arguments, and so on."""
+        """Return the first arguments of a series, its second arguments, and so on."""
         commands = self._commands
         if type(commands) is Columns:
             return [column[start:end] for column in commands.arguments]
         rows = commands[start:end]
         return [list(map(itemgetter(place), rows)) for place in range(1, len(rows[0]))]
 
-    def form_batches(self) -> None:
-        """Find the batches. Without this call, all commands run one by one."""
+    def form_series(self) -> None:
+        """Find the series. Without this call, all commands run one by one."""
         definitions, databases, number = self.definitions, self.databases, len(self.definitions)
         if self._is_uniform():
-            if definitions[0].batch is not None:
+            if definitions[0].series is not None:
                 self._ends = [number] * number
             return
         rows, start = self.rows(), 0
@@ -71,15 +71,15 @@ class Calls:
                 or len(rows[position]) != len(rows[start])
                 or (databases and databases[position] != databases[start])
             ):
-                if position - start >= UNIFORM_MIN and definitions[start].batch is not None:
+                if position - start >= UNIFORM_MIN and definitions[start].series is not None:
                     self._ends[start:position] = [position] * (position - start)
                 start = position
 
-    def batch_end(self, position: int, end: int) -> int:
-        """Return the position after the batch of a command, but at most `end`. 0: it is in none."""
+    def series_end(self, position: int, end: int) -> int:
+        """Return the position after the series of a command, but at most `end`. 0: it is in none."""
         return 0 if position < self._single_until else min(self._ends[position], end)
 
-    def dissolve_batch(self, end: int) -> None:
+    def dissolve_series(self, end: int) -> None:
         """Let the commands up to this position run one by one."""
         self._single_until = end
 
@@ -88,14 +88,14 @@ class Calls:
         return self._is_uniform() and self.definitions[0].kind is Kind.WRITE and not self.users
 
     def are_allowed(self, start: int, end: int) -> bool:
-        """Tell whether the ACL allows all calls of a batch."""
+        """Tell whether the ACL allows all calls of a series."""
         for position, user in enumerate(self.users[start:end], start):
             if user is not None and user.denial(self.definitions[position], self.rows()[position]):
                 return False
         return True
 
     def prefetch(self, databases: Sequence[Database]) -> None:
-        """Read the records of the commands that are in no batch. A batch function reads its own."""
+        """Read the records of the commands that are in no series. A series function reads its own."""
         commands = self._commands
         if len(self._ends) < PREFETCH_MIN or 0 not in self._ends:
             return
@@ -113,7 +113,7 @@ class Calls:
         )
 
     def keys_by_database(self) -> dict[int, list[bytes]]:
-        """Return the keys of the commands that are in no batch."""
+        """Return the keys of the commands that are in no series."""
         wanted: dict[int, list[bytes]] = {0: []}
         keys = wanted[0]
         for position, args in enumerate(self.rows()):

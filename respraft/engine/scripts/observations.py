@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from respraft.engine.acl import Denial
+from respraft.engine.acl.rules import Denial
 
 KEY_BYTES_MAX: Final = 4 << 20
 """Memory for the keys that the scripts of one command have read. Above it, they may have read any key."""

@@ -1,6 +1,6 @@
-"""The batch functions of GET, SET, SETEX, PSETEX and INCR.
+"""The series functions of GET, SET, SETEX, PSETEX and INCR.
 
-Most traffic consists of these commands. A uniform batch runs by columns, which is faster than one call for
+Most traffic consists of these commands. A uniform series runs by columns, which is faster than one call for
 each command. Commands run here only if nothing can go wrong and no unusual option is given; otherwise the
 command's own function runs.
 """
@@ -8,7 +8,7 @@ command's own function runs.
 from respraft.commands.expiry import TIME_UNITS, TimeUnit, expiry_of_option
 from respraft.engine.context import Context
 from respraft.engine.effects import EXPIRED_EVENT, GENERIC_EVENT, NEW_EVENT, STRING_EVENT
-from respraft.engine.numbers import INT64_MAX, INT64_MIN, parse_int64
+from respraft.engine.parsing.numbers import INT64_MAX, INT64_MIN, parse_int64
 from respraft.keyspace.database import PREFETCH_KEYS
 from respraft.keyspace.record import (
     HAS_TTL,
@@ -51,7 +51,7 @@ def _get_strings(context: Context, keys: list[bytes], replies: list[Reply]) -> i
             else:
                 missing += 1
                 replies.append(None)
-            if not context.budget.shared.charge_batched_read(0 if stored is None else len(stored)):
+            if not context.budget.shared.charge_read_of_series(0 if stored is None else len(stored)):
                 return missing
     return missing
 

@@ -6,11 +6,11 @@ A script must have the same result on every node. So these commands know only th
 from typing import Final
 
 from respraft.compat import Compat
-from respraft.engine.arguments import parse_database
 from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
+from respraft.engine.catalog.definition import DRAWS, UNMETERED, Args, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.definition import DRAWS, UNMETERED, Args, Definition, Kind
-from respraft.engine.numbers import parse_int64
+from respraft.engine.parsing.arguments import parse_database
+from respraft.engine.parsing.numbers import parse_int64
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
 

@@ -8,16 +8,15 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from respraft.compat import at_level
-from respraft.engine.acl import User, load_user
-from respraft.engine.batch import Calls
+from respraft.engine.acl.rules import User, load_user
 from respraft.engine.budget import ENTRY_BYTES_MAX
+from respraft.engine.calls import Calls
+from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import ExpiryAhead
-from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import DENIALS, KEY_READS, PLACE_BITS
-from respraft.engine.entry_reads import EntryReads, StateCopy
 from respraft.engine.executor import READS_TOO_LONG, Executor
-from respraft.engine.long_commands import (
+from respraft.engine.long.commands import (
     READ,
     Counted,
     Stopwatch,
@@ -26,6 +25,7 @@ from respraft.engine.long_commands import (
     count_dropped,
     error_of,
 )
+from respraft.engine.long.entry_reads import EntryReads, StateCopy
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
 from respraft.keyspace.keyspace import Keyspace

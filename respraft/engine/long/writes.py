@@ -8,18 +8,18 @@ from functools import partial
 from typing import Final, cast
 
 from respraft.compat import at_level
-from respraft.engine.acl_users import original
+from respraft.engine.acl.users import original
+from respraft.engine.catalog.definition import Args, Definition
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo
-from respraft.engine.definition import Args, Definition
 from respraft.engine.effects import DENIALS, KEY_READS, MESSAGE, SHARD_MESSAGE, Effects
 from respraft.engine.executor import Executor
-from respraft.engine.long_commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
+from respraft.engine.long.commands import WRITE, Counted, Stopwatch, WorkerMeter, count_completed
+from respraft.engine.long.packed_effects import PackedEffects, of_kinds, pack
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
-from respraft.engine.observations import Observations
 from respraft.engine.outcomes import Observed, Outcome, replies_of
-from respraft.engine.packed_effects import PackedEffects, of_kinds, pack
+from respraft.engine.scripts.observations import Observations
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import Kept, LongWrite
 from respraft.resp.large_replies import encode_ahead, is_large

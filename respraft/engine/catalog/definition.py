@@ -5,9 +5,10 @@
         \"\"\"Set fields; return how many of them are new.\"\"\"
 
 Arity, flags and key positions have the meaning that they have in Redis's COMMAND INFO. Arity checks, routing
-and COMMAND derive from them. What else Redis publishes about its commands is data (`documentation.py`).
+and COMMAND derive from them. What else Redis publishes about its commands is data
+(`catalog/documentation.py`).
 
-A subcommand has the name `CLIENT|KILL`. `table.py` makes the command CLIENT out of its subcommands.
+A subcommand has the name `CLIENT|KILL`. `catalog/table.py` makes the command CLIENT out of its subcommands.
 """
 
 import sys
@@ -26,7 +27,7 @@ from respraft.resp.replies import Reply
 Args: TypeAlias = list[bytes]
 """The arguments of a command as the client sent them. args[0] is the command's name."""
 
-BatchFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
+SeriesFunction: TypeAlias = Callable[[Context, list[list[bytes]]], list[Reply]]
 """Runs many calls of a command at once. All calls have the same number of arguments, and their first argument
 is their only key.
 
@@ -177,7 +178,7 @@ class Definition:
     kind: Kind
     function: Callable[..., Any] | None = None
     """None if the command exists only through its subcommands."""
-    batch: BatchFunction | None = None
+    series: SeriesFunction | None = None
     waits: Waits | None = None
     pushes: Pushes | None = None
     flags: int = 0
@@ -262,7 +263,7 @@ def command(
     earlier_arity: int = 0,
     work: int = 0,
     work_each: int = 0,
-    batch: BatchFunction | None = None,
+    series: SeriesFunction | None = None,
     waits: Waits | None = None,
     pushes: Pushes | None = None,
     checks_arity: bool = False,
@@ -286,13 +287,14 @@ def command(
         level: Feature level of the cluster from which the command may be used.
         earlier_arity: For a command that gets more arguments at `level`: its arity below that level.
         work: Elements that are touched in the time of one call: about one for 3 us, less one. 0 if it has a
-            batch function. `make costly` measures whether it is enough.
+            series function. `make costly` measures whether it is enough.
         work_each: What each argument beyond the least number adds to it.
-        batch: Runs many calls of the command at once: see `BatchFunction`.
+        series: Runs many calls of the command at once: see `SeriesFunction`.
         waits: For commands that wait for a key.
         pushes: For commands that add elements for which blocked clients wait.
         checks_arity: The function refuses a wrong number of arguments.
-        documentation: What COMMAND DOCS says, for commands that Redis does not have (`documentation.py`).
+        documentation: What COMMAND DOCS says, for commands that Redis does not have
+            (`catalog/documentation.py`).
         differs: Redis's summary would mislead. docs/commands.md prints the function's docstring in its place,
             so write that for users. COMMAND DOCS keeps the summary.
     """
@@ -305,7 +307,7 @@ def command(
             arity=arity,
             kind=kind,
             function=function,
-            batch=batch,
+            series=series,
             waits=waits,
             pushes=pushes,
             flags=flags | MOVABLE_KEYS if more_keys else flags,

@@ -10,7 +10,7 @@ from pkgutil import resolve_name
 from typing import Any, Final
 
 from respraft.compat import LONG_COMMANDS_LEVEL
-from respraft.engine.definition import Args, Definition, Kind
+from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.resp.errors import ReplyError, quoted, unknown_command, unknown_subcommand
 
 

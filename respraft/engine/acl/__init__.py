@@ -1,0 +1,1 @@
+"""ACL rules, and the users of the replicated state."""

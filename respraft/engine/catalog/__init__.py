@@ -1,0 +1,1 @@
+"""What is known of a command besides its function: arity, flags, keys and documentation."""

@@ -1,0 +1,1 @@
+"""The arguments of commands: options, numbers and patterns."""

@@ -1,0 +1,1 @@
+"""How scripts and functions call commands. The sandbox is in `lua/`."""
