@@ -92,6 +92,8 @@ def test_clients_notice_neither_an_upgrade_nor_the_way_back(
         assert_long_commands_are_refused(cluster, cluster.others(kept)[0])
     else:
         assert run_long(cluster, cluster.others(kept)[0]) == 1
+        with cluster.client(kept) as client:
+            client.delete("long")
     with cluster.client(kept) as client:
         client.set("large", random.Random(0).randbytes(100_000))
     replace_code(cluster, old, clients, kept=kept)
