@@ -13,7 +13,6 @@ VENV := .venv
 BIN := $(VENV)/bin
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
-INSTALLED_BENCH := $(VENV)/.installed-bench
 INSTALLED_APPLICATIONS := $(VENV)/.installed-applications
 INSTALLED_FUZZ := $(VENV)/.installed-fuzz
 COMPILED := $(CURDIR)/build/installed
@@ -78,7 +77,7 @@ format: $(INSTALLED_TEST) ## Format the code and correct what lint can correct b
 	$(BIN)/ruff check --fix-only --show-fixes
 	$(BIN)/ruff format
 
-bench: $(COMPILED)/.installed $(INSTALLED_BENCH) ## Measure against the newest redis-server, etcd and pysyncobj; takes half an hour. ARGS="--quick"
+bench: $(COMPILED)/.installed $(INSTALLED_TEST) ## Measure against the newest redis-server and etcd; takes half an hour. ARGS="--quick"
 	$(RUN_COMPILED) $(BIN)/python -m benchmarks $(ARGS)
 
 soak: $(COMPILED)/.installed $(INSTALLED_TEST) ## Check that latency, memory and disk stay flat under a steady load. MINUTES=30
@@ -133,10 +132,6 @@ $(INSTALLED): pyproject.toml | $(BIN)/python
 $(INSTALLED_TEST): pyproject.toml | $(BIN)/python
 	@$(PIP) install --editable '.[test]'
 	@touch $@ $(INSTALLED)
-
-$(INSTALLED_BENCH): $(INSTALLED_TEST)
-	@$(PIP) install --editable '.[test,bench]'
-	@touch $@
 
 $(INSTALLED_APPLICATIONS): $(INSTALLED_TEST)
 	@$(PIP) install --editable '.[test,applications]'

@@ -29,8 +29,7 @@ from benchmarks.compare import compare, read, render_changes
 from benchmarks.load import Volume, fill
 from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped, wait_until_quiet
 from benchmarks.peers import EtcdCluster, Peer, RedisServer, RespraftCluster, not_installed
-from benchmarks.picture import draw
-from benchmarks.pysyncobj import PysyncobjCluster
+from benchmarks.picture import as_svg, figure_of
 from benchmarks.table import BRIEF, COLUMNS, MEASURE, Medians, medians, render
 from benchmarks.workload import (
     BULLMQ,
@@ -49,7 +48,7 @@ from respraft.cli.bench import Figures, LoadFailed
 from tests.compat.applications import node_packages
 from tests.integration.cluster import Settings
 
-PEERS: Final = (RespraftCluster, RedisServer, EtcdCluster, PysyncobjCluster)
+PEERS: Final = (RespraftCluster, RedisServer, EtcdCluster)
 
 _QUICK_REQUESTS: Final = 10_000
 _QUICK_KEYS: Final = 20_000
@@ -105,7 +104,7 @@ def main() -> int:
     cells = medians(result.measurements)
     _print_result(machine, versions, cells, result.measurements, BRIEF if options.brief else tuple(COLUMNS))
     if options.picture and any(workload != IDLE for workload, _peer in cells):
-        options.picture.write_text(draw(cells), encoding="utf-8")
+        options.picture.write_text(as_svg(figure_of(cells)), encoding="utf-8")
     regressions = _compare(cells, versions, options.compare) if options.compare else 0
     for what, times in Counter(result.failures).items():
         print(f"FAILED {times} time(s): {what}")
@@ -182,7 +181,6 @@ def _peers(options: argparse.Namespace, settings: Settings | None = None) -> lis
         RespraftCluster(settings=settings),
         RedisServer(options.redis),
         EtcdCluster(),
-        PysyncobjCluster(),
     )
     peers: list[Peer] = [peer for peer in every if not options.peers or peer.name in options.peers]
     if options.against:

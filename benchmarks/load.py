@@ -25,7 +25,7 @@ import hiredis
 import redis
 
 from benchmarks.machine import family_cpu_seconds
-from benchmarks.peers import OwnCallers, Peer
+from benchmarks.peers import Peer
 from benchmarks.workload import (
     BULLMQ,
     COMMANDS,
@@ -82,14 +82,11 @@ def measure(peer: Peer, others: Sequence[Peer], workload: Workload, run: int, vo
     requests = volume.of(workload, peer.protocol)
     pids = peer.pids()
     idle_pids = [pid for other in others for pid in other.pids()]
-    endpoints = [] if isinstance(peer, OwnCallers) else peer.endpoints(workload)
+    endpoints = peer.endpoints(workload)
     start = time.perf_counter()
     idle_before, own_before = family_cpu_seconds(idle_pids), _children_seconds()
     before = family_cpu_seconds(pids)
-    if isinstance(peer, OwnCallers):
-        figures = peer.drive(workload, requests)
-    else:
-        figures = _send(peer.protocol, endpoints, workload, requests)
+    figures = _send(peer.protocol, endpoints, workload, requests)
     after = family_cpu_seconds(pids)
     idle_after, own_after = family_cpu_seconds(idle_pids), _children_seconds()
     elapsed = time.perf_counter() - start
@@ -109,8 +106,6 @@ def measure(peer: Peer, others: Sequence[Peer], workload: Workload, run: int, vo
 
 def fill(peer: Peer) -> None:
     """Write every key once, so that each read finds one."""
-    if isinstance(peer, OwnCallers):
-        return  # Nothing is read of it.
     endpoint = peer.endpoint()
     if peer.protocol == "etcd":
         run_generator("etcd", endpoint, "--fill", f"--keys={KEYS}", f"--value-bytes={VALUE_BYTES}")

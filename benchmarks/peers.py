@@ -22,7 +22,6 @@ import respraft
 from benchmarks.table import EARLIER
 from benchmarks.workload import Endpoint, Workload
 from respraft import version as build
-from respraft.cli.bench import Figures
 from tests.integration.cluster import Cluster, Settings
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
@@ -69,14 +68,6 @@ class Peer(Protocol):
     def stop(self) -> None:
         """End what `start` started. May be called at any time, also twice."""
         ...
-
-
-class OwnCallers(Peer):
-    """A peer without a protocol for clients: those who use it are threads of its own processes."""
-
-    def drive(self, workload: Workload, requests: int) -> Figures:
-        """Have a workload's clients make so many requests. Raises LoadFailed."""
-        raise NotImplementedError
 
 
 class RespraftCluster(Peer):

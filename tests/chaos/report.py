@@ -11,8 +11,9 @@ from importlib.metadata import version
 from typing import Final, NamedTuple
 
 from benchmarks.machine import Machine
+from benchmarks.picture import as_svg
 from respraft import version as build
-from tests.chaos.curves import Picture
+from tests.chaos.curves import figure_of
 from tests.chaos.faults import FAULTS
 from tests.chaos.results import RATE_MIN, Latencies, Round, rate
 from tests.integration.cluster import REPOSITORY
@@ -77,7 +78,7 @@ def page(rounds: list[Round], about: About) -> str:
         f'<p class="verdict{" bad" * bad}">{escape(verdict(rounds))}</p>',
         f"<p>{escape(_summary(rounds, about))}</p>",
         "<h2>Latency, throughput and faults over time</h2>",
-        Picture(rounds, about.began_s, about.slot_s).draw(),
+        as_svg(figure_of(rounds, about.began_s, about.slot_s)),
         "<h2>Checks</h2>",
         _checks(rounds),
         "<h2>Faults</h2>",

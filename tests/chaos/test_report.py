@@ -1,6 +1,9 @@
 """The report of a run shows what happened, and says whether it was well."""
 
+import re
+
 from benchmarks.machine import Machine
+from tests.chaos.curves import figure_of
 from tests.chaos.report import About, page, verdict
 from tests.chaos.results import Check, Fault, Latencies, Round
 
@@ -29,14 +32,12 @@ def test_the_report_shows_faults_and_checks() -> None:
 
 
 def test_a_curve_has_a_gap_where_no_reply_came() -> None:
-    [curve] = [
-        line for line in page([a_round()], ABOUT).splitlines() if "#2e8b57" in line and "<path" in line
-    ]
-    assert [curve.count("M"), curve.count("L")] == [2, 1]
+    [curve] = figure_of([a_round()], ABOUT.began_s, ABOUT.slot_s).axes[1].lines
+    assert [str(value) for value in curve.get_ydata()] == ["200.0", "200.0", "nan", "nan", "200.0"]
 
 
 def test_the_report_loads_nothing() -> None:
-    text = page([a_round()], ABOUT).replace("http://www.w3.org/2000/svg", "")
+    text = re.sub(r'xmlns(:xlink)?="[^"]*"|url\(#', "", page([a_round()], ABOUT))
     assert not any(word in text for word in ("http:", "https:", "src=", "url(", "<script", "<link"))
 
 
