@@ -44,7 +44,8 @@ class ReadBarrier:
         self._stale: list[CommandGroup] = []  # Those of this turn.
         self._under_way = False  # A request was sent and is not answered.
         self.fresh_ms = -math.inf  # The state contains every write that was acknowledged before this time.
-        self._refresh = False  # Stale reads, or `refresh`, need a new barrier soon.
+        self._refresh = False  # Stale reads need a new barrier soon.
+        self._is_wanted = False  # `refresh` has asked for one.
         self._number = 0  # The number of the last request.
         self._target: tuple[NodeId, Term] = (NOBODY, 0)
         self._asked_ms = 0.0
@@ -65,7 +66,7 @@ class ReadBarrier:
 
     def refresh(self) -> None:
         """Request a barrier without reads, unless one is on its way. It advances `fresh_ms`."""
-        self._refresh |= not self.is_waiting
+        self._is_wanted |= not self.is_waiting
 
     def submit(self, group: CommandGroup) -> None:
         """Let a client's reads wait for the next request."""
@@ -95,13 +96,13 @@ class ReadBarrier:
         elif self._under_way and now_ms - self._asked_ms >= self._raft.election_timeout_ms:
             self._ask_again()
         self.holding = False
-        if leader == NOBODY or self._under_way or not (self._gathering or self._refresh):
+        if leader == NOBODY or self._under_way or not (self._gathering or self._refresh or self._is_wanted):
             return None
         if self._gathering and self._pace.holds(len(self._gathering), now_ms):
             self.holding = True
             return None
         self._asked, self._gathering = self._gathering, []
-        self._under_way, self._refresh = True, False
+        self._under_way, self._refresh, self._is_wanted = True, False, False
         self._number += 1
         self._asked_ms = now_ms
         return self._number

@@ -1,12 +1,14 @@
 """A node is ready while the commands of its clients would work."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import msgspec
 import pytest
 
-from respraft.config import TICK_MS
-from respraft.raft.message import AppendRequest, AppendResponse, ReadIndexResponse
+from respraft.config import TICK_MS, Config
+from respraft.raft.message import AppendRequest, AppendResponse, NodeId, ReadIndexResponse
+from respraft.replica.command_group import CommandGroup
 from respraft.replica.message import ForwardRefusal, ForwardRequest
 from respraft.replica.readiness import TRIAL_INTERVAL_MS
 from respraft.resp.replies import OK
@@ -15,8 +17,8 @@ from tests.unit.replica.cluster import Cluster, Node, Sent
 NOTICED_MS = 4100
 
 
-def ready_cluster(size: int = 3) -> Cluster:
-    cluster = Cluster(size, level=3)
+def ready_cluster(size: int = 3, kind: type[Cluster] = Cluster) -> Cluster:
+    cluster = kind(size, level=3)
     for node in cluster.live():
         node.replica.readiness.active = True
     cluster.until(lambda: all(map(is_ready, cluster.live())), 100)
@@ -124,6 +126,23 @@ def test_a_barrier_that_is_lost_with_its_link_does_not_hold_up_reads() -> None:
     cluster.lose = lambda sent: False
     node.replica.link_up(cluster.identity(leader))
     assert cluster.ask(node.id, "GET k") == [None]
+
+
+class LenientCluster(Cluster):
+    """Its stale reads ask for no barrier during a test."""
+
+    def config(self, node_id: NodeId) -> Config:
+        config = super().config(node_id)
+        return replace(config, client=replace(config.client, max_stale_ms=60_000))
+
+
+def test_a_node_with_a_stale_read_in_each_turn_stays_ready() -> None:
+    cluster = ready_cluster(kind=LenientCluster)
+    node = cluster.followers()[0]
+    for _ in range(NOTICED_MS // TICK_MS + 1):
+        node.replica.submit(CommandGroup(object(), 0, [], [(0, [b"GET", b"k"])], 10, stale=True))
+        cluster.advance(TICK_MS)
+        assert is_ready(node)
 
 
 def test_a_draining_node_is_unready_at_once_and_serves() -> None:
