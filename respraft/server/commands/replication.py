@@ -20,6 +20,7 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.raft.ready import Role
+from respraft.replica.health import UNREADY
 from respraft.resp.errors import ReplyError
 from respraft.resp.quoting import info_value
 from respraft.resp.replies import OK, Reply
@@ -88,12 +89,15 @@ def _master_of(status: NodeStatus) -> tuple[str, int]:
 
 
 def _replicas_of(status: NodeStatus) -> list[tuple[str, int, int]]:
-    """Return host, port and offset of the other nodes that work. Only the leader knows that one is behind."""
+    """Return host, port and offset of the nodes that WAIT can count, which need not be ready for clients.
+
+    Only the leader knows that one is behind.
+    """
     applied = status.applied_index
     return [
         (*parse_address(each.client), applied if each.match_index is None else min(applied, each.match_index))
         for each in status.members
-        if each.id != status.node_id and each.client and each.connected and not each.problem
+        if each.id != status.node_id and each.client and each.connected and each.problem in ("", UNREADY)
     ]
 
 

@@ -47,6 +47,12 @@ def test_a_node_that_wait_cannot_count_is_no_replica(fault):
     assert replication(server)["connected_slaves"] == "1"
 
 
+def test_an_unready_node_is_a_replica_because_wait_counts_it():
+    server = node(replace(STATUS, members=(member(1), replace(member(2), problem="unready"))))
+    assert server.run(b"ROLE") == [b"master", 40, [[b"127.0.0.1", b"7002", b"40"]]]
+    assert replication(server)["connected_slaves"] == "1"
+
+
 def test_a_follower_can_call_itself_a_replica():
     server = node(FOLLOWER, follower_role="replica")
     assert server.run(b"ROLE") == [b"slave", b"127.0.0.1", 7002, b"connected", 40]
