@@ -152,7 +152,7 @@ groups:
           summary: "{{ $labels.job }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
           description: >-
             During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and undoes
-            it. See "Long commands" in `docs/operating.md`.
+            it. See `docs/long-commands.md`.
 
       - alert: RespraftLongCommandsFail
         expr: max by (job, namespace, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
@@ -161,7 +161,7 @@ groups:
           summary: "{{ $labels.job }}: a long command was stopped ({{ $labels.outcome }})"
           description: >-
             It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it more
-            time or memory. See "Long commands" in `docs/operating.md`.
+            time or memory. See `docs/long-commands.md`.
 
       - alert: RespraftSlowFsync
         expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
@@ -250,7 +250,7 @@ groups:
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
             leader, which it does by itself. Check the memory and the disk of its host. If they are sound, report a
             bug. If the logs say that no majority has the same data, you must act: see "When nodes have different data"
-            in `docs/operating.md`.
+            in `docs/recovery.md`.
 
       - alert: RespraftInternalError
         expr: increase(respraft_internal_errors_total[2h]) > 0

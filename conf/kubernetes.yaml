@@ -13,7 +13,7 @@
 #   shrink                 `respraft member remove` for the last pods, then kubectl scale
 #   replace a lost volume  nothing: the pod joins as a new member, if the others have a quorum
 #
-# "Kubernetes" in docs/operating.md has the steps, also for the loss of the quorum.
+# docs/kubernetes.md has the steps, also for the loss of the quorum.
 
 apiVersion: v1
 kind: ConfigMap

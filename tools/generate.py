@@ -15,17 +15,19 @@ written by hand, except for two kinds of marks:
 
 import dataclasses
 import importlib
+import json
 import re
 from pathlib import Path
 from typing import Final
 
 from respraft.config import SECTIONS
-from respraft.config.printing import example
+from respraft.config.keys import KEYS, Key
+from respraft.config.printing import example, explanations
 from respraft.engine.catalog.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
 from tools.library_reference import library_reference
 from tools.man_page import man_page
-from tools.markdown import size
+from tools.markdown import size, table
 from tools.monitoring import alert_table, metric_table
 from tools.published import published_commands
 from tools.source import PROJECT
@@ -34,11 +36,41 @@ CONFIG_PATH: Final = PROJECT / "conf/respraft.toml"
 MAN_PAGE_PATH: Final = PROJECT / "docs/respraft.1"
 PATHS: Final = (CONFIG_PATH, MAN_PAGE_PATH, *sorted(PROJECT.glob("docs/*.md")))
 
+
+def setting_tables() -> str:
+    """Return a table for each section of the configuration."""
+    texts = explanations()
+    parts = []
+    for section in SECTIONS:
+        rows = [
+            (f"`{key}`", _default(key), texts[str(key)]) for key in KEYS.values() if key.section == section
+        ]
+        parts.append(
+            f"## {section}\n\n{_purpose(texts[section])}\n\n{table(('setting', 'default', 'meaning'), rows)}"
+        )
+    return "\n".join(parts)
+
+
+def _purpose(text: str) -> str:
+    """Return the docstring of a section without the name in front of it."""
+    text = text.partition("]: ")[2]
+    return text[0].upper() + text[1:]
+
+
+def _default(key: Key) -> str:
+    """Return a default as the page shows it; "" if there is none, or the meaning explains it."""
+    value = key.field.default
+    if value in (None, "", (), dataclasses.MISSING):
+        return ""
+    return size(value) if key.is_size and value else f"`{json.dumps(value, default=str)}`"
+
+
 _BLOCKS: Final = {
     "commands": command_list,
     "conf/alerts.yml": alert_table,
     "library": library_reference,
     "metrics": metric_table,
+    "settings": setting_tables,
 }
 _BLOCK: Final = re.compile(r"^<!-- (\S+) -->\n.*?^<!-- /\1 -->$", re.MULTILINE | re.DOTALL)
 _VALUE: Final = re.compile(r"\d[\d,]*(?: bytes| [KMG]iB)?<!-- ([\w.]+) -->")

@@ -1,4 +1,4 @@
-"""The recipes of docs/security.md work as they stand on the page."""
+"""The recipes of docs/security.md and docs/upgrade.md work as they stand there."""
 
 import contextlib
 import re
@@ -41,7 +41,7 @@ openssl req -x509 $ec -subj "/CN=node-1" -CA authority.pem -CAkey authority.key 
 
 def blocks(heading: str, language: str) -> str:
     """Return the code blocks of one language below a heading."""
-    page = (REPOSITORY / "docs/security.md").read_text(encoding="utf-8")
+    page = "".join((REPOSITORY / "docs" / name).read_text("utf-8") for name in ("security.md", "upgrade.md"))
     section = page.partition(f"# {heading}\n")[2].partition("\n#")[0]
     found = re.findall(r"^ *```(\w*)\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)
     code = "".join(textwrap.dedent(text) for kind, text in found if kind == language)

@@ -7,6 +7,7 @@ import pytest
 
 import respraft
 from respraft.config import RaftConfig
+from respraft.config.keys import KEYS
 from respraft.config.loader import load
 from respraft.server.commands.table import COMMANDS
 from respraft.server.stats import metrics
@@ -76,6 +77,12 @@ def test_each_field_of_raft_status_is_described():
 def test_each_exported_metric_is_listed():
     listed = re.findall(r"^\| `(\w+?)(?:_total)?` \|", page("metrics.md"), re.MULTILINE)
     assert sorted(listed) == sorted(family.name for family in metrics.REGISTRY.collect())
+
+
+def test_each_setting_is_listed_with_its_default():
+    listed = dict(re.findall(r"^\| `([\w.]+)` \| (.*?) \|", page("settings.md"), re.MULTILINE))
+    assert list(listed) == list(KEYS)
+    assert (listed["client.bulk_bytes_max"], listed["cluster.secret_optional"]) == ("64 MiB", "`false`")
 
 
 def test_each_public_name_has_an_entry():

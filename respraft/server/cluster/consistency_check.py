@@ -371,7 +371,7 @@ class ConsistencyCheck(BusReceiver):
             news = [NOBODY]
             _log.critical(
                 "the nodes have different data after entry %d, and no majority has the same. No node can "
-                'know which data is right. See "When nodes have different data" in docs/operating.md',
+                'know which data is right. See "When nodes have different data" in docs/recovery.md',
                 index,
             )
         reported.update(news)

@@ -6,7 +6,8 @@
 
 So nodes that disagree soon have the fingerprints of all nodes for one entry, and the majority decides, as in
 `consistency_check.py`. A fingerprint for an entry that the receiver has not applied is dropped. The sender
-then gets the receiver's fingerprint later, and compares.
+then gets the receiver's fingerprint later, and compares. Raft's acknowledgements cannot carry it: they
+precede applying, and reach only the leader.
 """
 
 import asyncio
@@ -118,7 +119,7 @@ class FingerprintCheck(BusReceiver):
             _log.critical(
                 "this node's fingerprint differs from that of node %d, and no majority has the same: writes "
                 "had different results. No node can know which data is right. Start the nodes that are down, "
-                'or see "When nodes have different data" in docs/operating.md',
+                'or see "When nodes have different data" in docs/recovery.md',
                 overdue[0],
             )
         self.undecided = bool(overdue)

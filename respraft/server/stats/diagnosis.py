@@ -435,7 +435,7 @@ def _data(cluster: Cluster) -> Iterator[str]:
     if any(node.data_differs for node in cluster.nodes):
         yield (
             "The nodes have different data, and no majority has the same. Choose the node with the right "
-            'data: see "When nodes have different data" in docs/operating.md.'
+            'data: see "When nodes have different data" in docs/recovery.md.'
         )
     if any(node.unloadable_items for node in cluster.nodes):
         yield (

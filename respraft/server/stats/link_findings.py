@@ -20,7 +20,7 @@ _OF_BOTH: Final[dict[str, str]] = {
     Cause.CLUSTER_ID: "The cluster ids of {nodes} differ, so they refuse each other. Check cluster.id, and "
     "that no peer address leads to another cluster.",
     Cause.VERSION: "The versions of {nodes} are incompatible, so they refuse each other. RAFT.EVENTS says "
-    'which node is older. Upgrade it: see "Upgrade" in docs/operating.md.',
+    "which node is older. Upgrade it: see docs/upgrade.md.",
     Cause.TLS: "The TLS handshake between {nodes} fails. Check peer.tls and the section [tls] on each. "
     "RAFT.EVENTS has the error.",
     _TLS_MODES: 'The TLS settings of {nodes} do not match: peer.tls is "required" on one side and "off" on '

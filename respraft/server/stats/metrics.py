@@ -1,4 +1,4 @@
-"""All metrics for Prometheus. Only `server/` uses them.
+"""All metrics for Prometheus.
 
 A name ends with its base unit. A label has few possible values, such as an outcome or the id of a peer. It
 must not contain a key, an address or the text of an error. The help text says how to interpret the metric.

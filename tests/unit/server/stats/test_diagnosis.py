@@ -61,7 +61,7 @@ def test_a_node_with_a_false_index_does_not_make_others_look_slow() -> None:
         (
             {"data_differs": True},
             "The nodes have different data, and no majority has the same",
-            "docs/operating",
+            "docs/recovery",
         ),
         (
             {"unloadable_items": 1},
