@@ -4,7 +4,8 @@ The command replaces the entry in the log of a stopped node by an empty batch. I
 sequence stay. So the session goes on, and the next start applies the entry without effect.
 
 Raft cannot see the difference between the two forms of the entry, so every member that has the entry needs
-the same change. A member that lacks the entry gets the empty one from the leader.
+the same change. A member that lacks the entry gets the empty one from the leader, whereas a list of
+entries to skip would have to reach every future member.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,8 +1,9 @@
 """Cursors of SCAN, HSCAN, SSCAN and ZSCAN.
 
 A cursor names a place (`record.py`), so it means the same on every node, and nothing is kept for it. Below
-feature level 3 it is the place of the next element, which has 32 bits. A *short* cursor has 31. Its pages end
-only where a *bucket* of 256 places begins, so the last byte is free to stand in for the highest bit:
+feature level 3 it is the place of the next element, which has 32 bits. A *short* cursor has 31, because some
+drivers parse it as a signed integer. Its pages end only where a *bucket* of 256 places begins, so the
+last byte is free to stand in for the highest bit:
 
     place of the bucket    cursor
     below 2^31             the place

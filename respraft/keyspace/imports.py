@@ -6,7 +6,8 @@ expire time, but the keyspace does not remove it, and the importer's commands se
 client makes it an ordinary key.
 
 Held keys stay in the expiry index, where scans look for expired keys. So active expiry keeps its place in the
-index of each database, and passes each held key once. It begins again when an import ends.
+index of each database, and passes each held key once. It begins again when an import ends. A list of
+held keys would be a second index, and a far later TTL would be wrong if the importer died.
 """
 
 from typing import Final

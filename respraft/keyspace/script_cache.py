@@ -2,7 +2,7 @@
 
 A script of SCRIPT LOAD stays until SCRIPT FLUSH. Programs send many texts with EVAL that they never use
 again, because they put values into them. So these are evicted, the oldest first (`generations.py`). Redis
-does so since version 7.4, but keeps only 500.
+does so since version 7.4, but keeps only 500. Programs may rely on our larger cache.
 
     record "loaded"     bytes of all scripts of SCRIPT LOAD (8) | how many they are (8)
     record "sent"       `SentCounts` (8 each), from feature level 3

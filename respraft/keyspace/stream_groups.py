@@ -12,7 +12,7 @@ short.
     t | group | place                            id: the other pending entries, by the time of their delivery
 
 The last two are the *time index* (`stream_queues.py`). A group gets it with its first XNACK or XREADGROUP
-CLAIM. From then on the rows of the group and of its pending entries are longer.
+CLAIM, so other groups pay nothing. From then on the rows of the group and of its pending entries are longer.
 
 Keys that begin with `s` belong to `stream_spans.py`, and those with `d` to `stream_producers.py`.
 """

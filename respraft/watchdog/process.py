@@ -1,6 +1,7 @@
 """The watchdog: a small process that ends its node when the node is stuck in one log entry or read.
 
-It is a process of its own, because a deadlock can hold the GIL, and then no Python thread runs.
+It is a process of its own, because a deadlock can hold the GIL, and then no Python thread runs. The timer of
+`faulthandler` would, but it also fires during a pause, and cannot name the entry.
 It reads the node's activity record (`activity.py`), and asks the kernel what the node's threads do. The time
 for which one step lasts counts while the node computes or sleeps. It does not count while the node waits for
 the disk or a processor, or is paused.

@@ -1,9 +1,9 @@
 """What the watchdog tells `respraft status` about a node that is stuck, and so answers nobody.
 
 Only during a stall, the watchdog listens for datagrams beside the node's client sockets: on the UDP port with
-the same address and number, and on an abstract Unix socket. So the tool needs no further address, and no
-client is affected. Anybody may ask. A reply has names of commands but no arguments, and is never longer than
-its request.
+the same address and number, and on an abstract Unix socket. So the tool needs no further address, the
+watchdog no TLS key, and no client is affected. Anybody may ask. A reply has names of commands but no
+arguments, and is never longer than its request.
 """
 
 import contextlib
