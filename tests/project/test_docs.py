@@ -10,12 +10,16 @@ from respraft.commands.internal import REPLICATED
 from respraft.server.commands.settings import SETTINGS
 
 PROJECT: Final = Path(__file__).parents[2]
-DOCUMENTS: Final = [*sorted(PROJECT.glob("*.md")), *sorted((PROJECT / "docs").glob("*.md"))]
+DOCUMENTS: Final = [
+    path for place in ("", "docs", "benchmarks") for path in sorted((PROJECT / place).glob("*.md"))
+]
 UNVERSIONED: Final = {".git", ".venv", "build", "data", "respraft-data"}
 README_LINES_MAX: Final = 200
 ARCHITECTURE_LINES_MAX: Final = 300
+PAGE_WORDS_MAX: Final = 2500
 
 _CODE_BLOCK: Final = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
+_GENERATED: Final = re.compile(r"^<!-- (\S+) -->\n.*?^<!-- /\1 -->$|<!-- \S+ -->", re.MULTILINE | re.DOTALL)
 _LINK: Final = re.compile(r"\]\((?!https?://)([^)#\s]*)(?:#([^)\s]+))?\)")
 _PATH: Final = re.compile(r"(?<![\w./-])((\.?\w+)/[\w/*.-]*[\w/*])")
 """A relative path, and its first directory."""
@@ -88,8 +92,8 @@ def test_the_library_tutorial_uses_only_public_names() -> None:
     assert used <= {*respraft.__all__, "testing"}
 
 
-def test_the_operating_guide_names_each_setting_that_can_change() -> None:
-    guide = (PROJECT / "docs/operating.md").read_text(encoding="utf-8")
+def test_the_configuration_guide_names_each_setting_that_can_change() -> None:
+    guide = (PROJECT / "docs/configuration.md").read_text(encoding="utf-8")
     patterns = re.findall(r"`([\w*-]+)`", guide)
     names = [*REPLICATED, *(name for name, setting in SETTINGS.items() if setting.keys)]
     assert [name for name in names if not any(fnmatchcase(name, pattern) for pattern in patterns)] == []
@@ -99,6 +103,11 @@ def test_the_first_pages_are_short() -> None:
     for path, most in (("README.md", README_LINES_MAX), ("docs/architecture.md", ARCHITECTURE_LINES_MAX)):
         lines = (PROJECT / path).read_text(encoding="utf-8").splitlines()
         assert len(lines) <= most, f"{path} has {len(lines)} lines"
+
+
+def test_no_page_has_too_many_hand_written_words() -> None:
+    words = {document.name: len(_GENERATED.sub("", _text(document)).split()) for document in DOCUMENTS}
+    assert {name: count for name, count in words.items() if count > PAGE_WORDS_MAX} == {}
 
 
 def test_the_example_of_a_command_is_the_code() -> None:
