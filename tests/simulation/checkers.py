@@ -481,9 +481,13 @@ class LogTime:
             assert is_real, f"time advances by {step_ms} ms in {real_ms:.0f} ms, at entry {entry.index}"
         self._steady = (entry, observed_us) if is_steady else None
 
-    def follows(self, voters: Sequence[SimulatedNode]) -> None:
-        """By now, the cluster's Unix time must be near the wall clocks of a majority."""
-        walls, majority = sorted(node.clock.wall_ms() for node in voters), len(voters) // 2 + 1
+    def follows(self, voters: Sequence[SimulatedNode], configured: int) -> None:
+        """By now, the cluster's Unix time must be near the wall clocks of a majority.
+
+        `configured` is the number of voters with those that are gone for good, who count for a majority too.
+        """
+        walls = sorted(node.clock.wall_ms() for node in voters)
+        majority = min(configured // 2 + 1, len(walls))
         near_ms = TOLERANCE_MS + ECHO_MS_MAX
         for node in voters:
             unix_ms = node.replica.wall_offset.unix_ms() if node.core.role is Role.LEADER else None

@@ -290,7 +290,8 @@ class Simulation:
         self._wait(answer_ms + catch_up_ms, lambda: self._served(last))
         if self.workers:
             self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
-        self._wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters()))
+        configured = len(self.configuration.voters()) if self.configuration else len(self._voters())
+        self._wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters(), configured))
         if self.faults.stalls:
             self._hang_leader(answer_ms + catch_up_ms)
         self._wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self._members()))
@@ -318,7 +319,12 @@ class Simulation:
         ):
             return
         stalled.hangs.begin(self.rng.choice(stalls.PARTS))
-        self._wait(RESIGNS_MS, lambda: self.liveness.passed_over(stalled, others))
+        self._wait(
+            RESIGNS_MS, lambda: stalled in self._members() and self.liveness.passed_over(stalled, others)
+        )
+        if stalled not in self._members():  # A request to remove it has waited until now.
+            stalled.hangs.end()
+            return
         self._wait(most_ms, partial(self._served, [self._ask(node, 0) for node in others]))
         stalled.hangs.end()
         self._wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
