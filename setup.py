@@ -41,6 +41,7 @@ MODULES: Final = (
     "respraft/commands/string_series.py",
     "respraft/commands/strings.py",
     "respraft/compat.py",
+    "respraft/engine/access.py",
     "respraft/engine/acl/users.py",
     "respraft/engine/parsing/arguments.py",
     "respraft/engine/calls.py",

@@ -3,6 +3,7 @@
 state_machine.py   the keyspace as the replica sees it: apply an entry, read, commit
 executor.py        `Executor.call`, the one route of a command, and the loops around it
 resolver.py        from arguments to a definition (`catalog/`) and a user (`acl/`)
+access.py          `admit`: whether that user may run the command on its keys
 calls.py           resolved commands, and the series among them: equal ones that run as one
 context.py         what a command function sees; `parsing/` reads its arguments
 budget.py          the limits and their counters; `costs.py` has the weights

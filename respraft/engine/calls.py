@@ -87,13 +87,6 @@ class Calls:
         """Tell whether all are calls of one write, in one database, without ACL rules to check."""
         return self._is_uniform() and self.definitions[0].kind is Kind.WRITE and not self.users
 
-    def are_allowed(self, start: int, end: int) -> bool:
-        """Tell whether the ACL allows all calls of a series."""
-        for position, user in enumerate(self.users[start:end], start):
-            if user is not None and user.denial(self.definitions[position], self.rows()[position]):
-                return False
-        return True
-
     def prefetch(self, databases: Sequence[Database]) -> None:
         """Read the records of the commands that are in no series. A series function reads its own."""
         commands = self._commands

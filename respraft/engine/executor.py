@@ -23,8 +23,8 @@ from typing import Final
 
 from respraft.compat import Compat
 from respraft.costs import CHECKED_BYTES_PER_STEP
+from respraft.engine.access import Rejection, admit, admits_series
 from respraft.engine.acl.rules import User
-from respraft.engine.acl.users import refuse
 from respraft.engine.budget import NeedsWorker
 from respraft.engine.calls import Calls, by_columns
 from respraft.engine.catalog.definition import (
@@ -174,11 +174,16 @@ class Executor:
             CannotUndo: See `on_forget`.
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
-        refusal = self._check_access(definition, args, caller)
+        rejection = admit(self.resolver.user, definition, args, caller is _MULTI)
+        refusal = None
+        if caller is _SCRIPT:
+            refusal = self.scripting.check_call(definition, args, rejection)
+        elif caller is _WRAPPER:
+            refusal = self._check_wrapped(definition, rejection)
+        elif rejection is not None:  # It is charged and counted as a call that fails.
+            definition = refusing(definition, rejection.error)
         if refusal is not None:
-            if caller is _SCRIPT or caller is _WRAPPER:
-                return refusal
-            definition = refusing(definition, refusal)  # It is charged and counted as a call that fails.
+            return refusal
         function = definition.function
         assert function is not None, "`CommandResolver` returns only commands with a function"
         keyspace = self._keyspace
@@ -203,17 +208,13 @@ class Executor:
         self._end(definition, args, caller, reply)
         return reply
 
-    def _check_access(self, definition: Definition, args: Args, caller: Caller) -> ReplyError | None:
-        """Return the error for a command that the user or the caller may not run."""
-        user = self.resolver.user
-        denial = None if user is None else user.denial(definition, args)
-        if caller is _SCRIPT:
-            return self.scripting.admit(definition, args, denial)
-        if user is not None and denial is not None:
-            if caller is _WRAPPER and self.context.effects.wanted & DENIALS:
-                self.scripting.observe().deny(denial, in_script=False)
-            return refuse(user, denial, at_exec=caller is _MULTI)
-        if caller is _WRAPPER and definition.flags & NO_SCRIPT:
+    def _check_wrapped(self, definition: Definition, rejection: Rejection | None) -> ReplyError | None:
+        """Return the error for a command that RAFT.IF and RAFT.ONCE may not run."""
+        if rejection is not None:
+            if self.context.effects.wanted & DENIALS:
+                self.scripting.observe().deny(rejection.denial, in_script=False)
+            return rejection.error
+        if definition.flags & NO_SCRIPT:
             return None if definition.flags & CALLS and self._depth <= DEPTH_MAX else not_allowed_inside()
         return None
 
@@ -360,11 +361,12 @@ class Executor:
         series = definition.series
         assert series is not None, "`Calls` forms series only of such commands"
         replies: list[Reply] = []
-        if calls.are_allowed(start, end):
+        columns = calls.columns(start, end)
+        if admits_series(calls.users[start:end], definition, columns):
             if caller is _CLIENT:
                 self._meter.activity.command(definition.name)
             context.revision_step = int(caller is _CLIENT)
-            replies = series(context, calls.columns(start, end))
+            replies = series(context, columns)
             if caller is _CLIENT:
                 self._keyspace.journal.clear()
         if len(replies) < end - start:

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from respraft.engine.access import admit
 from respraft.engine.acl.users import AS, DEFAULT, original
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effects import PLACE_BITS
@@ -106,7 +107,7 @@ def _requests_in(executor: Executor, command: Args) -> list[Args]:
         if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
             break
         definition = resolver.definition(args)
-        if not definition.name or (user is not None and user.denial(definition, args) is not None):
+        if not definition.name or admit(user, definition, args) is not None:
             break
         if args[0].upper() == _NAME:
             requests.append(args[:WRAPPER_ARGUMENTS])

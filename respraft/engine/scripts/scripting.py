@@ -16,8 +16,8 @@ from xxhash import xxh64_intdigest
 
 from respraft.compat import Compat
 from respraft.costs import LONG_CODE_BYTES, NAME_BYTES_PER_UNIT
-from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY, Denial, User
-from respraft.engine.acl.users import refuse
+from respraft.engine.access import Rejection
+from respraft.engine.acl.rules import CHANNEL, COMMAND, KEY, User
 from respraft.engine.budget import LOAD_UNITS_MAX
 from respraft.engine.catalog.definition import (
     DRAWS,
@@ -402,11 +402,10 @@ class Scripting:
 
     # The commands of a script.
 
-    def admit(self, definition: Definition, args: Args, denial: Denial | None) -> ReplyError | None:
-        """Return the error for a command that the script may not run. Otherwise note what the script does.
-
-        This is the access check of `Executor.call` for scripts. `denial` is that of the user's ACL rules.
-        """
+    def check_call(
+        self, definition: Definition, args: Args, rejection: Rejection | None
+    ) -> ReplyError | None:
+        """Return the error for a command that the script may not run. Otherwise note what the script does."""
         ctx, flags = self._ctx, definition.flags
         if flags & UNMETERED and not ctx.compat.acl_checks_all_script_calls:
             return None
@@ -416,8 +415,8 @@ class Scripting:
             if definition.waits is None:
                 return self._forbid(definition)
             flags &= ~NO_SCRIPT  # The function of a blocking command never waits.
-        if denial is not None:
-            return self._deny(denial)
+        if rejection is not None:
+            return self._deny(rejection)
         waits = None if ctx.compat.redis_7_4 else definition.waits
         if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=True):
             spelled = args[0].decode("latin-1")
@@ -440,15 +439,14 @@ class Scripting:
         self._meter.count_script_call(definition, refusal)
         return refusal
 
-    def _deny(self, denial: Denial) -> ReplyError:
+    def _deny(self, rejection: Rejection) -> ReplyError:
         """Return the error for a command that the user of the script may not run."""
-        ctx, user = self._ctx, self._resolver.user
+        ctx, denial, error = self._ctx, rejection.denial, rejection.error
         if ctx.effects.wanted & DENIALS:
             self.observe().deny(denial, in_script=True)
-        if user is None or not ctx.compat.redis_7_4:
+        if not ctx.compat.redis_7_4:
             return ReplyError("ERR", f"The user executing the script {_DENIALS[denial.reason]}")
-        refusal = refuse(user, denial)
-        return refusal if denial.option else ReplyError("ERR", f"ACL failure in script: {refusal.text}")
+        return error if denial.option else ReplyError("ERR", f"ACL failure in script: {error.text}")
 
     # The interpreter calls the next methods (`Host` in `lua/state.py`).
 

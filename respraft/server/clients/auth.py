@@ -20,8 +20,9 @@ from typing import Any, Final, NamedTuple, Protocol
 from weakref import WeakKeyDictionary
 
 from respraft.compat import CURRENT, Compat
+from respraft.engine.access import admit, admits_everything
 from respraft.engine.acl.rules import Denial, User, changed, hash_of, unreadable_error
-from respraft.engine.acl.users import DEFAULT, Users, needs_check, original, refuse
+from respraft.engine.acl.users import DEFAULT, Users, needs_check, original
 from respraft.engine.catalog.definition import CALLS, Args, Definition
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.effects import DENIALS, USERS_CHANGED
@@ -251,18 +252,16 @@ class Accounts(EffectReceiver):
         return user
 
     def denial(self, user: User, definition: Definition, args: Args) -> Denial | None:
-        """Return why a user may not run a command, or None.
+        """Return why the ACL rules forbid a command, or None."""
+        return None if self._may_repair(user, definition, args) else user.denial(definition, args)
 
-        Somebody must be able to repair an unreadable user. If nobody else can, a user may run ACL SETUSER
-        whose unreadable rules seem to allow it.
-        """
-        denial = user.denial(definition, args)
-        if denial is None or definition.name != b"ACL|SETUSER":
-            return denial
-        if all(selector.denial(definition, args) for selector in user.doubtful):
-            return denial
+    def _may_repair(self, user: User, definition: Definition, args: Args) -> bool:
+        """Tell whether a command is ACL SETUSER, the user's unreadable rules seem to allow it, and nobody
+        else can run it. Somebody must be able to repair an unreadable user."""
+        if definition.name != b"ACL|SETUSER" or all(each.denial(definition, args) for each in user.doubtful):
+            return False
         able = [each for each in self.all() if each.enabled and (each.without_password or each.passwords)]
-        return denial if any(each.denial(definition, args) is None for each in able) else None
+        return all(each.denial(definition, args) for each in able)
 
     def check_for(
         self, client: Caller, *, at_exec: bool = False
@@ -273,19 +272,20 @@ class Accounts(EffectReceiver):
         """
         check = self._table.check
         user = client.user
-        if user.may_do_all:
+        if admits_everything(user):
             return check
 
         def check_access(args: Args) -> Definition | ReplyError:
             definition = check(args)
             if isinstance(definition, ReplyError):
                 return definition
-            denial = self.denial(user, definition, args)
-            if denial is None:
+            rejection = admit(user, definition, args, at_exec)
+            if rejection is None or self._may_repair(user, definition, args):
                 return unreadable_error(user.name) if _needs_repair(user, definition) else definition
             if at_exec:
-                self._note(client, _Event(denial.reason, MULTI, denial.object, user.name), "exec")
-            return refuse(user, denial, at_exec=at_exec)
+                reason, what, _ = rejection.denial
+                self._note(client, _Event(reason, MULTI, what, user.name), "exec")
+            return rejection.error
 
         return check_access
 

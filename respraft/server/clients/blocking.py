@@ -38,7 +38,8 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import Final, Protocol, TypeAlias
 
-from respraft.engine.acl.users import all_attributed, attributed, original, refuse
+from respraft.engine.access import admit, admits_everything
+from respraft.engine.acl.users import all_attributed, attributed, original
 from respraft.engine.blocking import PLAIN_TIMEOUT_MS_MAX
 from respraft.engine.catalog.definition import Args, Definition, Kind, keys_of
 from respraft.engine.command_stats import Meter
@@ -1000,5 +1001,5 @@ def _next_taker(queue: dict[BlockedClient, None], kind: int) -> BlockedClient | 
 def _denial(blocked: BlockedClient) -> ReplyError | None:
     """Return an error if the ACL that this node knows forbids the command. The log checks writes itself."""
     user = blocked.client.user
-    denial = None if user.may_do_all else user.denial(blocked.definition, blocked.args)
-    return None if denial is None else refuse(user, denial)
+    rejection = None if admits_everything(user) else admit(user, blocked.definition, blocked.args)
+    return None if rejection is None else rejection.error

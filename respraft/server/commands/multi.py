@@ -124,8 +124,11 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         raise ReplyError("ERR", f"{text}. Send UNWATCH, or EXEC")
 
     def note(revisions: Sequence[Reply]) -> Reply:
+        for reply in revisions:
+            if isinstance(reply, ReplyError):  # The executor has not admitted the read.
+                return reply
         for key, revision in zip(args[1:], revisions, strict=True):
-            assert isinstance(revision, int), "RAFT.REVISION cannot fail"
+            assert isinstance(revision, int), "RAFT.REVISION returns a number"
             server.watches.add(client, key, revision)
         return OK
 

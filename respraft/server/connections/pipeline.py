@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
+from respraft.engine.access import admits_series
 from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import DEFAULT, all_attributed, attributed, original
 from respraft.engine.catalog.definition import CALLS, Definition, Kind
@@ -309,7 +310,7 @@ class RequestQueue:
         plain = user.name == DEFAULT
         self.announced = []
         end = min(len(queue), start + (1 if alone else self._group_max))
-        if end - start >= UNIFORM_MIN and plain and user.may_do_all and not self.checks_each:
+        if end - start >= UNIFORM_MIN and plain and not self.checks_each:
             whole_group = self._uniform_group(client, start, end)
             if whole_group is not None:
                 return whole_group, end - start
@@ -363,16 +364,20 @@ class RequestQueue:
             self._meter.of(definition.name).rejected += 1
 
     def _uniform_group(self, client: ClientView, start: int, end: int) -> CommandGroup | None:
-        """Return a group of these commands if one check is enough for all of them.
+        """Return a group of these commands if they are a series, and all of them are admitted.
 
         That is so in most pipelines, and saves two thirds of the work for making a group. Scripts are writes
         here, because only a script without other commands behind it may run as a read.
         """
         commands = self.commands[start:end]
-        if columns_of(commands) is None:
+        columns = columns_of(commands)
+        if columns is None:
             return None
         definition = self.check(commands[0])
         if isinstance(definition, ReplyError) or not _may_be_many(definition):
+            return None
+        users = [] if client.user.may_do_all else [client.user] * len(commands)
+        if not admits_series(users, definition, columns.arguments):
             return None
         size = self._take_bytes(start, end)
         if definition.kind is Kind.WRITE:
@@ -429,7 +434,7 @@ class RequestQueue:
 
 
 def _may_be_many(definition: Definition) -> bool:
-    """Tell whether one check is enough for uniform commands."""
+    """Tell whether uniform commands all have the definition of the first one, and never block."""
     return (
         definition.kind in (Kind.WRITE, Kind.READ)
         and definition.waits is None

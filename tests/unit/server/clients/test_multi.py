@@ -59,3 +59,9 @@ def test_exec_runs_no_local_command_that_the_rules_forbid_by_now() -> None:
     [refused] = server.run(b"EXEC")  # type: ignore[misc]
     assert isinstance(refused, ReplyError) and refused.code == "NOPERM"
     assert server.config.client.idle_timeout_s != 7
+
+
+def test_watch_returns_the_error_of_a_read_that_is_not_admitted_and_watches_no_key() -> None:
+    server, error = FakeServer(), ReplyError("NOPERM", "No permissions to access a key")
+    assert server.run(b"WATCH a b").answered([7, error]) is error
+    assert not server.caller.watch.revisions

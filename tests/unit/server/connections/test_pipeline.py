@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from respraft.engine.acl.rules import User, changed
 from respraft.engine.command_stats import Meter
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.requests import RequestLimits, RequestParser
@@ -15,7 +16,7 @@ from respraft.server.connections.pipeline import (
     QUEUED_BYTES_MAX,
     RequestQueue,
 )
-from tests.unit.server.commands.fakes import FakeClient
+from tests.unit.server.commands.fakes import FakeClient, make_accounts
 
 SMALL = [b"SET", b"key", b"value"]
 LARGE = [b"SET", b"key", bytes(QUEUED_BYTES_MAX)]
@@ -89,6 +90,16 @@ def test_uniform_commands_are_one_group(
     group, count = queue.next_group(CLIENT, 12, alone=False)
     assert isinstance(group, CommandGroup)
     assert (group.writes, group.reads, group.request_bytes, count) == (writes, reads, 1000, 10)
+
+
+@pytest.mark.parametrize("denied", [1, 5, 9])
+def test_each_command_of_a_series_is_admitted_with_its_own_keys(denied: int) -> None:
+    queue, client = make_queue(), FakeClient(1)
+    client.user = changed(User(b"default"), [b"on", b"+@all", b"~key"], known_only=True)
+    queue.check = make_accounts().check_for(client)
+    queue.add([[b"SET", b"other", b"value"] if place == denied else SMALL for place in range(10)], 1000)
+    assert queue.next_group(client, 0, alone=False)[1] == denied
+    assert str(queue.next_group(client, denied, alone=False)[0]).startswith("NOPERM")
 
 
 def test_the_subcommands_of_a_pipeline_are_checked_one_by_one() -> None:
