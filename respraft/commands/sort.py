@@ -7,6 +7,7 @@ from typing import Final
 
 from respraft.costs import REPEATED_BYTES
 from respraft.engine.catalog.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
+from respraft.engine.catalog.key_specs import sort_destination
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, LIST_EVENT
 from respraft.engine.parsing.numbers import parse_int64, parse_limit
@@ -37,12 +38,7 @@ class _Options:
     target: bytes | None = None
 
 
-def _store_key(args: Args) -> list[bytes]:
-    places = [place for place, arg in enumerate(args[:-1]) if arg.upper() == b"STORE"]
-    return [args[places[-1] + 1]] if places else []
-
-
-@command("SORT", arity=-2, flags=WRITE | DENY_OOM, keys=FIRST, more_keys=_store_key)
+@command("SORT", arity=-2, flags=WRITE | DENY_OOM, keys=FIRST, more_keys=sort_destination)
 @command("SORT_RO", arity=-2, flags=READONLY | MOVABLE_KEYS, keys=FIRST)
 def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     """Return the elements of a key in order, or store them as a list."""

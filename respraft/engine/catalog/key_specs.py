@@ -1,16 +1,13 @@
 """What a command does with each of its keys: for ACL rules, and for COMMAND GETKEYSANDFLAGS.
 
-Redis publishes this as key specifications (`catalog/documentation.py`): where the keys are, and flags such as
-`RO`, `access` or `update`. For a few commands the flags depend on the options. These have a function here.
-
-ACL rules must not miss a key. So a key that only the command's own definition finds counts as well, with
-all flags.
+`keys_of` finds the keys. Their flags, such as `RO`, `access` or `update`, are in the key specifications that
+Redis publishes (`catalog/documentation.py`). A command whose flags depend on its options has a function here.
 """
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from respraft.engine.catalog.definition import COUNT_DIGITS, Args, Definition, keys_of
+from respraft.engine.catalog.definition import Args, Definition, MoreKeys, counted, keys_of
 from respraft.engine.catalog.documentation import key_specifications
 
 VALUE_CONDITIONS: Final = (b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE")
@@ -52,58 +49,49 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
     special = _SPECIAL.get(definition.name)
     if special is not None:
         return special(args)
-    uses: list[KeyUse] = []
-    for specification in key_specifications(definition):
-        if "not_key" in specification["flags"]:  # A shard channel.
-            continue
-        start = _start(specification["begin_search"], args)
-        if start:
-            uses += [KeyUse(key, specification["flags"]) for key in _found(specification, args, start)]
-    if definition.more_keys is not None:
-        found = {use.key for use in uses}
-        uses += [KeyUse(key, _READ_UPDATE) for key in keys_of(definition, args) if key not in found]
-    return uses
+    keys, specifications = keys_of(definition, args), key_specifications(definition)
+    flags = [each["flags"] for each in specifications if each["begin_search"]["type"] == "index"]
+    if flags and len(flags) == len(specifications):  # Each is for one key, and the last one for all others.
+        uses = [KeyUse(key, flags[min(place, len(flags) - 1)]) for place, key in enumerate(keys)]
+        return [] if "not_key" in flags[0] else uses  # Shard channels.
+    uses = [KeyUse(key, each["flags"]) for each in specifications for key in _searched(each, args)]
+    found = {use.key for use in uses}
+    return uses + [KeyUse(key, _READ_UPDATE) for key in keys if key not in found]
 
 
-def has_counted_keys(definition: Definition, args: Args) -> bool:
-    """Tell whether a command has as many keys as its `numkeys` argument says. True if it has no such one."""
-    for specification in key_specifications(definition):
-        if specification["find_keys"]["type"] == "keynum":
-            start = _start(specification["begin_search"], args)
-            number = args[start + specification["find_keys"]["spec"]["keynumidx"]]
-            found = _found(specification, args, start)
-            return bool(found) and len(found) == int(number)
-    return True
+def _searched(specification: dict[str, Any], args: Args) -> list[bytes]:
+    """Return what Redis takes for keys of GEORADIUS*, XREAD* and MIGRATE.
+
+    It searches for a keyword, and may find a value instead. Log entries depend on the ACL check of these.
+    """
+    where, how = specification["begin_search"]["spec"], specification["find_keys"]["spec"]
+    start = where.get("index")
+    if start is None:
+        places = range(where["startfrom"], len(args) - 1)
+        start = next((place + 1 for place in places if args[place].upper() == where["keyword"].encode()), 0)
+    rest = args[start:] if start else []
+    return rest[: len(rest) // max(1, how["limit"]) if how["lastkey"] else 1]
 
 
-def _start(search: dict[str, Any], args: Args) -> int:
-    """Return the position at which the keys of a specification begin. 0: the command has none of them."""
-    where = search["spec"]
-    if search["type"] == "index":
-        return int(where["index"])
-    assert search["type"] == "keyword", "other commands are in `_SPECIAL`"
-    keyword = where["keyword"].encode()
-    for position in range(where["startfrom"], len(args) - 1):
-        if args[position].upper() == keyword:
-            return position + 1
-    return 0
+def counted_keys(specifications: list[dict[str, Any]]) -> tuple[int, MoreKeys | None]:
+    """Return the position of a command's `numkeys` argument, and the finder of these keys. Or 0 and None."""
+    for each in specifications:
+        if each["find_keys"]["type"] == "keynum":
+            position = each["begin_search"]["spec"]["index"]
+            return position, counted(position, each["find_keys"]["spec"]["keystep"])
+    return 0, None
 
 
-def _found(specification: dict[str, Any], args: Args, start: int) -> list[bytes]:
-    how = specification["find_keys"]["spec"]
-    if specification["find_keys"]["type"] == "keynum":
-        number = args[start + how["keynumidx"]] if start + how["keynumidx"] < len(args) else b""
-        first, step = start + how["firstkey"], how["keystep"]
-        count = int(number) if number.isdigit() and len(number) < COUNT_DIGITS else 0
-        return args[first : first + count * step : step]
-    last = how["lastkey"]
-    if last >= 0:
-        end = start + last + 1
-    elif how["limit"] > 1:
-        end = start + (len(args) - start) // how["limit"]
-    else:
-        end = len(args) + last + 1
-    return args[start : end : how["keystep"]]
+def sort_destination(args: Args) -> list[bytes]:
+    """Return the key after the last STORE option of SORT, if there is one."""
+    keys: list[bytes] = []
+    position = 2
+    while position < len(args) - 1:
+        option = args[position].upper()
+        if option == b"STORE":
+            keys = [args[position + 1]]
+        position += _SORT_ARGUMENTS.get(option, 0) + 1
+    return keys
 
 
 def _of_set(args: Args) -> list[KeyUse]:
@@ -133,14 +121,7 @@ def _of_bitfield(args: Args) -> list[KeyUse]:
 
 
 def _of_sort(args: Args) -> list[KeyUse]:
-    uses = [KeyUse(args[1], _READ)]
-    position = 2
-    while position < len(args) - 1:
-        option = args[position].upper()
-        if option == b"STORE":
-            uses[1:] = [KeyUse(args[position + 1], _UPDATE)]  # The last one counts.
-        position += _SORT_ARGUMENTS.get(option, 0) + 1
-    return uses
+    return [KeyUse(args[1], _READ), *[KeyUse(key, _UPDATE) for key in sort_destination(args)]]
 
 
 _SPECIAL: Final[dict[bytes, Callable[[Args], list[KeyUse]]]] = {

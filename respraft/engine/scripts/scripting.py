@@ -27,10 +27,12 @@ from respraft.engine.catalog.definition import (
     UNMETERED,
     Args,
     Definition,
+    KeyRange,
     Kind,
     keys_of,
 )
 from respraft.engine.catalog.documentation import published, published_at
+from respraft.engine.catalog.key_specs import counted_keys
 from respraft.engine.charges import spend_on_code
 from respraft.engine.command_stats import Meter
 from respraft.engine.context import CannotUndo, Context
@@ -527,8 +529,14 @@ def _published(args: Args) -> Definition | None:
     facts = published().get(name)
     if facts is None:
         return None
-    flags = NO_AUTH if "no_auth" in facts["flags"] else 0
-    return Definition(name=name.upper().encode(), arity=facts["arity"], kind=Kind.LOCAL, flags=flags)
+    return Definition(
+        name=name.upper().encode(),
+        arity=facts["arity"],
+        kind=Kind.LOCAL,
+        flags=NO_AUTH if "no_auth" in facts["flags"] else 0,
+        keys=KeyRange(*facts["keys"]),
+        more_keys=counted_keys(facts["key_specifications"])[1],
+    )
 
 
 def _published_name(args: Args) -> str:

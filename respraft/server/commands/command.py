@@ -5,8 +5,14 @@ from typing import Final
 
 from respraft.compat import Compat
 from respraft.engine.catalog.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
-from respraft.engine.catalog.documentation import categories, command_docs, command_info, help_reply
-from respraft.engine.catalog.key_specs import KeyUse, has_counted_keys, key_uses
+from respraft.engine.catalog.documentation import (
+    categories,
+    command_docs,
+    command_info,
+    help_reply,
+    key_specifications,
+)
+from respraft.engine.catalog.key_specs import KeyUse, counted_keys, key_uses
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.parsing.glob import compile_glob
 from respraft.resp.errors import ReplyError, syntax_error
@@ -107,7 +113,8 @@ def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
         raise ReplyError("ERR", "The command has no key arguments")
     if not definition.args_min <= len(args) <= definition.args_max:
         raise ReplyError("ERR", "Invalid number of arguments specified for command")
-    if keys_of(definition, args) and has_counted_keys(definition, args):
+    position, find = counted_keys(key_specifications(definition))
+    if keys_of(definition, args) and (find is None or 0 < len(find(args)) == int(args[position])):
         return key_uses(definition, args)
     if definition.flags & NO_MANDATORY_KEYS:
         return []

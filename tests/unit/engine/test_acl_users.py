@@ -155,6 +155,7 @@ def test_only_what_must_be_checked_names_its_user() -> None:
     [
         "GEORADIUS a 1 1 1 m STORE b STORE c",
         "SORT a BY x STORE b STORE c",
+        "SORT a STORE b BY store ALPHA",
         "XREADGROUP GROUP g c STREAMS a b 1 1",
         "ZUNIONSTORE a 2 b c WEIGHTS 1 1",
         "EVAL x 2 a b c",
