@@ -114,11 +114,15 @@ class Server:
         )
         self.persistence = Persistence(node)
         self.clients = ConnectionRegistry(self, node.replica, lambda: node.node_id, loop.call_soon)
+        self.pause = Pause(loop, self.clients.renew_checks, keyspace.only_reads if keyspace else _never)
         self.stats = Stats(
             node,
             keyspace,
             config=lambda: self.config.client,
             client_totals=self.clients.totals,
+            clients_full=lambda: len(self.clients.by_id) >= self.config.client.max_clients,
+            pause_s=self.pause.remaining_s,
+            data_differs=self._data_differs,
             events=events or EventLog(),
             call_soon=loop.call_soon,
         )
@@ -156,19 +160,24 @@ class Server:
     def _create_client_state(self) -> None:
         self.accounts = Accounts(
             self.table,
+            effects=self.effects,
+            users=lambda: None if self._keyspace is None else self._keyspace.users,
             requirepass=self.config.client.requirepass,
             raw_password=self.config.raw_password,
             clients=self.clients,
             dismiss=self.clients.dismiss,
+            expel=self.clients.expel,
+            describe=partial(describe, self),
+            keeps_channels=self.subscriptions.all_allowed,
+            has_caught_up=lambda: self.replica.has_session,
+            flush=self.persistence.flush_soon,
             now_ms=lambda: self.now_ms,
+            wall_ms=self.stats.wall_ms,
             log_max=lambda: self.config.client.acl_log_max,
         )
         self.gate = LoginCheck(self.config.client, self.table, self.accounts)
-        self.pause = Pause(self._loop, self.clients.renew_checks)
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.stats.meter.running_function = self.busy.running_function
-        self.stats.pause_s = self.pause.remaining_s
-        self.stats.clients_full = lambda: len(self.clients.by_id) >= self.config.client.max_clients
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
@@ -241,19 +250,7 @@ class Server:
         )
         bus.receive(Topic.DIGESTS, digests)
         bus.receive(Topic.FINGERPRINTS, fingerprints)
-        self.stats.data_differs = lambda: digests.undecided or fingerprints.undecided
         keyspace.count_receivers(self.subscriptions.receivers)
-        self.pause.only_reads = keyspace.only_reads
-        self.accounts.follow(
-            lambda: keyspace.users,
-            self.effects,
-            describe=partial(describe, self),
-            wall_ms=self.stats.wall_ms,
-            keeps_channels=self.subscriptions.all_allowed,
-            has_caught_up=lambda: self.replica.has_session,
-            expel=self.clients.expel,
-            flush=self.persistence.flush_soon,
-        )
 
     # -- Start, stop and configuration ---------------------------------------------------------------
 
@@ -391,6 +388,12 @@ class Server:
         self.sentinel_ports.tick()
         if self.waiting.must_leave:
             self.clients.close_waiting()
+
+    def _data_differs(self) -> bool:
+        digests, fingerprints = self.consistency_check, self.fingerprint_check
+        return (
+            digests is not None and fingerprints is not None and (digests.undecided or fingerprints.undecided)
+        )
 
     def _applied_index(self) -> int:
         return self.replica.applied_index

@@ -104,85 +104,69 @@ class Accounts(EffectReceiver):
         self,
         table: CommandTable,
         *,
+        effects: EffectQueue,
+        users: Callable[[], Users | None],
         requirepass: str,
         raw_password: str = "",
         clients: Iterable[Account],
         dismiss: Callable[[Any], None],
+        expel: Callable[[Any], None],
+        describe: Callable[[Any, str], bytes],
+        keeps_channels: Callable[[Any], bool],
+        has_caught_up: Callable[[], bool],
+        flush: Callable[[], None],
         now_ms: Callable[[], float],
+        wall_ms: Callable[[], int],
         log_max: Callable[[], int],
     ) -> None:
-        """Begin with the one user of the configuration. `follow` adds those of the state.
+        """Follow the users of the replicated state.
 
         Args:
             table: The commands.
+            effects: Tell when the users change.
+            users: Returns them. None: the state is no keyspace, so there is only the user `default`.
             requirepass: Password of the user `default`, or "".
             raw_password: A second one: see `Config.raw_password`.
             clients: All connections. Some may be closed during an iteration.
             dismiss: Closes a connection, after the reply to its last command.
+            expel: Closes a connection at once, and drops its commands.
+            describe: Returns a connection's line in CLIENT LIST, with the name of a command.
+            keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
+            has_caught_up: Tells whether the node has applied all entries committed before its start.
+            flush: Makes the users durable soon. Without a leader, a node cannot replay the end of its log.
             now_ms: A clock that never goes back.
+            wall_ms: Returns the Unix time.
             log_max: Returns how many entries ACL LOG may have.
         """
         self._table = table
+        self._users = users
         self._clients = clients
         self._dismiss = dismiss
+        self._expel = expel
+        self._describe = describe
+        self._keeps_channels = keeps_channels
+        self._has_caught_up = has_caught_up
+        self._flush = flush
         self._now_ms = now_ms
+        self._wall_ms = wall_ms
         self._log_max = log_max
         self.use_password(requirepass, raw_password)
-        self._users: Callable[[], Users | None] = lambda: None
-        self._describe: Callable[[Any, str], bytes] = lambda _client, _command: b""
-        self._wall_ms: Callable[[], int] = lambda: 0
-        self._keeps_channels: Callable[[Any], bool] = lambda _client: True
         self._numbers = itertools.count()
         self._known = 0  # `Users.changes` when the connections got their rules.
         self._reported: list[bytes] = []  # Unreadable users.
-        self._catching_up = False  # True: logins are checked again after each change.
-        self._has_caught_up: Callable[[], bool] = lambda: True
-        self._expel = dismiss
-        self._flush: Callable[[], None] = lambda: None
+        self._catching_up = users() is not None  # True: logins are checked again after each change.
         self._early: WeakKeyDictionary[Caller, str] = WeakKeyDictionary()  # Their password hashes.
         self.log: deque[LogEntry] = deque()
         """Denials, the newest one first."""
         self.denied: Counter[str] = Counter()
         """How many denials there were since the start, by their reason."""
+        if users() is not None:
+            effects.listen(self, USERS_CHANGED | DENIALS)
 
     def use_password(self, requirepass: str, raw_password: str) -> None:
         """Set the password that the user `default` has until ACL SETUSER changes this user."""
         password = [b">" + each.encode() for each in (requirepass, raw_password) if each]
         self._of_configuration = changed(User(DEFAULT), [*_ALL, *password], known_only=False)
-
-    def follow(
-        self,
-        users: Callable[[], Users],
-        effects: EffectQueue,
-        *,
-        describe: Callable[[Any, str], bytes],
-        wall_ms: Callable[[], int],
-        keeps_channels: Callable[[Any], bool],
-        has_caught_up: Callable[[], bool],
-        expel: Callable[[Any], None],
-        flush: Callable[[], None],
-    ) -> None:
-        """Use the users of the replicated state from now on.
-
-        Args:
-            users: Returns them.
-            effects: Tell when they change.
-            describe: Returns a connection's line in CLIENT LIST, with the name of a command.
-            wall_ms: Returns the Unix time.
-            keeps_channels: Tells whether a connection may listen to all channels that it has subscribed to.
-            has_caught_up: Tells whether the node has applied all entries committed before its start.
-            expel: Closes a connection at once, and drops its commands.
-            flush: Makes the users durable soon. Without a leader, a node cannot replay the end of its log.
-        """
-        self._catching_up = True
-        self._has_caught_up = has_caught_up
-        self._expel = expel
-        self._flush = flush
-        self._users = users
-        self._describe = describe
-        self._wall_ms = wall_ms
-        self._keeps_channels = keeps_channels
-        effects.listen(self, USERS_CHANGED | DENIALS)
 
     def __getitem__(self, name: bytes) -> User | None:
         """Return a user, or None. Anybody may have chosen the name: no cache keeps it."""

@@ -43,16 +43,16 @@ class Pausable(Protocol):
 
 
 class Pause:
-    def __init__(self, loop: Timers, changed: Callable[[], None]) -> None:
+    def __init__(self, loop: Timers, changed: Callable[[], None], only_reads: Callable[[Args], bool]) -> None:
         """Begin without a pause.
 
         Args:
             loop: Ends a pause.
             changed: Called when a pause has begun or ended, so that each client uses another check.
+            only_reads: Tells whether a script or function says that it only reads.
         """
         self.active = False
-        self.only_reads: Callable[[Args], bool] = lambda _args: False
-        """Tells whether a script or function says that it only reads."""
+        self._only_reads = only_reads
         self._loop = loop
         self._changed = changed
         self._everything = False  # Reads wait, too.
@@ -115,7 +115,7 @@ class Pause:
             return False
         if definition.flags & WRITE:
             return True
-        return definition.name in MAY_WRITE and not (definition.flags & CALLS and self.only_reads(args))
+        return definition.name in MAY_WRITE and not (definition.flags & CALLS and self._only_reads(args))
 
     def _wait(self, _server: object, client: Pausable, args: Args) -> Deferred:
         self._held[client] = args

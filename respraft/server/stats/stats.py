@@ -38,6 +38,9 @@ class Stats:
         *,
         config: Callable[[], ClientConfig],
         client_totals: Callable[[], Counters],
+        clients_full: Callable[[], bool],
+        pause_s: Callable[[], float],
+        data_differs: Callable[[], bool],
         events: EventLog,
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
@@ -48,12 +51,18 @@ class Stats:
             keyspace: Its state machine, if that is a keyspace.
             config: Returns the present limits of SLOWLOG and LATENCY.
             client_totals: Returns the counters of all connections since the start.
+            clients_full: Tells whether a new connection would be refused.
+            pause_s: Returns how much longer CLIENT PAUSE lasts.
+            data_differs: Tells whether the nodes have different data, and no majority has the same.
             events: Gets what this process logs.
             call_soon: Runs a function after the current turn.
         """
         self._node = node
         self._keyspace = keyspace
         self._client_totals = client_totals
+        self._clients_full = clients_full
+        self._pause_s = pause_s
+        self._data_differs = data_differs
         self._started_s = time.monotonic()
         self._host_bytes = host_bytes()
         self._reset_at = self.totals()
@@ -65,12 +74,6 @@ class Stats:
         self.errors = ErrorCounts()
         self.events = events
         self.rates = Rates(self.totals, time.monotonic)
-        self.data_differs: Callable[[], bool] = lambda: False
-        """Tells whether the nodes have different data, and no majority has the same."""
-        self.pause_s: Callable[[], float] = lambda: 0.0
-        """Returns how much longer CLIENT PAUSE lasts."""
-        self.clients_full: Callable[[], bool] = lambda: False
-        """Tells whether a new connection would be refused."""
         self.reports: Callable[[], Sequence[NodeView]] = lambda: [self.view()]
         """Returns the report of this node, and those that it has of the other members."""
         self.refusal = RecentRefusal(
@@ -92,7 +95,7 @@ class Stats:
     def raft_status(self) -> NodeStatus:
         """Return the state of this node, and of the cluster as this node sees it."""
         status = node_status(
-            self._node, data_differs=self.data_differs(), unloadable_items=self.unloadable_items()
+            self._node, data_differs=self._data_differs(), unloadable_items=self.unloadable_items()
         )
         problems = (
             (DNS, RESOLVER.problems()),
@@ -111,9 +114,9 @@ class Stats:
         return replace(
             view_of(self.raft_status()),
             full_disks=keyspace.full_disks(self._node.replica.next_log_time_ms) if keyspace else (),
-            pause_ms=round(self.pause_s() * 1000),
+            pause_ms=round(self._pause_s() * 1000),
             refusal=self.refusal.name,
-            clients_full=self.clients_full(),
+            clients_full=self._clients_full(),
             expiring=self._node.certificates.expiring() if self._node.certificates else (),
         )
 

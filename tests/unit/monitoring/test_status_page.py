@@ -18,12 +18,11 @@ from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Vis
 from respraft.resp.replies import OK
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.commands.table import COMMANDS
-from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.stats import metrics
 from respraft.server.stats.events import EventLog
 from respraft.server.stats.status import view_of
 from tests.unit.commands.keyspace import Keyspace
-from tests.unit.server.commands.fakes import STATUS, ignore, make_accounts, member
+from tests.unit.server.commands.fakes import STATUS, make_accounts, member
 
 
 class Page:
@@ -121,20 +120,9 @@ def visitors(
     requirepass: str, *, site: str = "10.0.0.1:7201", warn: Callable[[str], None] = print
 ) -> Callable[[str, str], bool]:
     """Return who may see everything of the page at `site`. The user `reader` may only read."""
-    accounts = make_accounts(requirepass)
     keyspace = Keyspace()
     assert keyspace.apply([b"ACL", b"SETUSER", b"reader", b"on", b">secret", b"+@read", b"~*"]) == OK
-    effects = EffectQueue(want=lambda _kinds: None, call_soon=lambda _call: None)
-    accounts.follow(
-        lambda: keyspace.machine.users,
-        effects,
-        describe=lambda _client, _command: b"",
-        wall_ms=int,
-        keeps_channels=lambda _client: True,
-        has_caught_up=lambda: True,
-        expel=ignore,
-        flush=ignore,
-    )
+    accounts = make_accounts(requirepass, users=keyspace.machine.users)
     found = Visitors(accounts, LoginCheck(ClientConfig(listen="0.0.0.0:7001"), COMMANDS, accounts), warn)
     return lambda host, authorization: found.admits(host, site, authorization)
 

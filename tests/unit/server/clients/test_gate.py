@@ -26,7 +26,7 @@ from respraft.server.connections.connection import NAME_BYTES_MAX
 from respraft.server.connections.registry import ConnectionRegistry
 from tests.unit.commands.keyspace import Keyspace
 from tests.unit.commands.redis_server import REFERENCE, reference
-from tests.unit.server.commands.fakes import CONFIG, FakeServer, ignore
+from tests.unit.server.commands.fakes import CONFIG, FakeServer, ignore, make_accounts
 
 NOAUTH = b"-NOAUTH Authentication required.\r\n"
 WRONGPASS = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
@@ -315,23 +315,13 @@ def test_failed_logins_and_unknown_commands_keep_only_the_beginnings_of_names() 
 
 def test_failed_logins_leave_nothing_in_the_caches_of_users_and_rows() -> None:
     def scenario(server: Server) -> None:
-        machine = Keyspace().machine
-        server.accounts.follow(
-            lambda: machine.users,
-            server.effects,
-            describe=lambda _client, _command: b"",
-            wall_ms=int,
-            keeps_channels=bool,
-            has_caught_up=lambda: True,
-            expel=ignore,
-            flush=ignore,
-        )
+        accounts = make_accounts(server.config.client.requirepass, users=Keyspace().machine.users)
         caller = Client(server).connection
         tracemalloc.start()
         try:
             for number in range(2000):
                 with pytest.raises(ReplyError, match="WRONGPASS"):
-                    server.accounts.log_in(caller, b"%10000d" % number, b"x", command=b"AUTH")
+                    accounts.log_in(caller, b"%10000d" % number, b"x", command=b"AUTH")
             gc.collect()
             kept, _ = tracemalloc.get_traced_memory()
         finally:

@@ -7,7 +7,7 @@ from respraft.resp.errors import ReplyError
 from respraft.server.clients.multi import Transaction
 from respraft.server.clients.pause import Pause
 from respraft.server.commands.table import COMMANDS
-from tests.unit.server.commands.fakes import FakeTimers
+from tests.unit.server.commands.fakes import FakeTimers, says_reads
 
 
 class Client:
@@ -25,7 +25,7 @@ class Node:
     def __init__(self) -> None:
         self.timers = FakeTimers()
         self.client = Client()
-        self.pause = Pause(self.timers, lambda: None)
+        self.pause = Pause(self.timers, lambda: None, says_reads)
 
     def waits(self, line: str) -> bool:
         """Send a command; tell whether it has to wait."""
@@ -72,7 +72,6 @@ def test_a_transaction_that_writes_waits() -> None:
 
 def test_a_script_that_says_that_it_only_reads_does_not_wait() -> None:
     node = Node()
-    node.pause.only_reads = lambda args: args[1] == b"reads"
     node.pause.begin(1, everything=False)
     assert node.waits("EVAL writes 0")
     assert not node.waits("EVAL reads 0")

@@ -11,6 +11,7 @@ from typing import cast
 from respraft.compat import CURRENT
 from respraft.config import ClientConfig, ClusterConfig, Config, HttpConfig, NodeConfig, PeerConfig
 from respraft.engine.acl.rules import User
+from respraft.engine.acl.users import Users
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
 from respraft.net.limited_log import LimitedLog
@@ -223,11 +224,31 @@ class FakeClient:
         self.closes = True
 
 
-def make_accounts(requirepass: str = "", table: CommandTable = COMMANDS) -> Accounts:
-    """Return the accounts of a node whose state has no users."""
+def make_accounts(
+    requirepass: str = "", table: CommandTable = COMMANDS, users: Users | None = None
+) -> Accounts:
+    """Return the accounts of a node. By default, its state has no users."""
     return Accounts(
-        table, requirepass=requirepass, clients=(), dismiss=ignore, now_ms=lambda: 0.0, log_max=lambda: 128
+        table,
+        effects=make_effects(),
+        users=lambda: users,
+        requirepass=requirepass,
+        clients=(),
+        dismiss=ignore,
+        expel=ignore,
+        describe=lambda _client, _command: b"",
+        keeps_channels=bool,
+        has_caught_up=lambda: True,
+        flush=ignore,
+        now_ms=float,
+        wall_ms=int,
+        log_max=lambda: 128,
     )
+
+
+def says_reads(args: list[bytes]) -> bool:
+    """Take the script `reads` for one that says that it only reads."""
+    return args[1] == b"reads"
 
 
 @dataclass
@@ -272,6 +293,9 @@ class FakeStats(Stats):
             keyspace.machine,
             config=lambda: CONFIG.client,
             client_totals=Counters,
+            clients_full=bool,
+            pause_s=float,
+            data_differs=bool,
             events=events,
             call_soon=ignore,
         )
@@ -347,7 +371,7 @@ class FakeServer:
         self.gate = LoginCheck(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
-        self.pause = Pause(timers, ignore)
+        self.pause = Pause(timers, ignore, says_reads)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)
         self.watches = WatchedKeys(
             self.effects, holders_of=lambda _key: set(), applied_index=lambda: 1, log_checks_absence=bool

@@ -524,7 +524,6 @@ def test_scripts_that_write_wait_during_a_pause_although_the_first_one_only_read
     peer: Peer, around: list[str]
 ) -> None:
     pause = peer.owner.pause
-    pause.only_reads = lambda args: args[1] == b"reads"
     pause.begin(1, everything=False)
     peer.connection.renew_check()
     peer.send(*around[:1], "EVAL reads 0", *["EVAL writes 0"] * 4, *around[1:])
