@@ -29,7 +29,8 @@ from respraft.replica.state_machine import Command
 from respraft.replica.status import LongReadStatus, LongWriteStatus
 from respraft.resp.errors import ReplyError, diverged
 from respraft.server.clients.auth import Accounts
-from respraft.server.clients.blocking import BlockedClients, Request
+from respraft.server.clients.blocked_client import Request
+from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
 from respraft.server.clients.login_check import LoginCheck
@@ -333,7 +334,7 @@ class Server:
             group.stale = False
         refusal = self._driver.submit(group)
         if refusal is None:
-            self.blocked.submitted(group)
+            self.blocked.queues.submitted(group)
         return refusal
 
     def withdraw(self, client: Client) -> bool:

@@ -20,7 +20,9 @@ from respraft.replica import applier
 from respraft.replica.command_group import Client
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY
-from respraft.server.clients.blocking import KEYS_BYTES_MAX, BlockedClient, BlockedClients, Name
+from respraft.server.clients.blocked_client import BlockedClient, Name, WaitState
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, BlockedClients
+from respraft.server.clients.wait_queues import WaitQueues
 from respraft.server.runtime.deferred import Deferred
 from tests.simulation.mutations import Mutation, Replacement
 
@@ -53,9 +55,7 @@ _CROWD: Final = {**_OWN_SIZES, "nodes": 1, "workers": 30, "think_ms": 20}
 def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
     """Run the commands of blocked clients on the node's own state before they are tried, and undo them."""
 
-    def serve_queue(
-        self: BlockedClients, name: Name, queue: dict[BlockedClient, None], index: int = 0
-    ) -> None:
+    def serve_queue(self: WaitQueues, name: Name, queue: dict[BlockedClient, None], index: int = 0) -> None:
         executor = self._owner._node.machine._executor
         context, keyspace = executor.context, executor._keyspace
         number, writable = keyspace.number, keyspace._tally.writable
@@ -74,8 +74,8 @@ def with_dry_runs(*, undone_at_the_limit: bool) -> Replacement:
         keyspace.number, keyspace._tally.writable = number, writable
         original(self, name, queue, index)
 
-    original = BlockedClients._serve_queue
-    return BlockedClients, "_serve_queue", serve_queue
+    original = WaitQueues._serve_queue
+    return WaitQueues, "_serve_queue", serve_queue
 
 
 def _stale_maps_are_evicted_by_prefix() -> Sequence[Replacement]:
@@ -194,7 +194,7 @@ def _a_try_has_one_key() -> Sequence[Replacement]:
 
 def _nil_without_a_barrier() -> Sequence[Replacement]:
     def end(self: BlockedClients, blocked: BlockedClient) -> None:
-        if blocked.tried is None and blocked.confirmed:
+        if blocked.state is WaitState.BLOCKED:
             self._finish(blocked, NULL_ARRAY)
         else:
             original(self, blocked)
@@ -204,7 +204,7 @@ def _nil_without_a_barrier() -> Sequence[Replacement]:
 
 
 def _pushes_of_other_nodes_wake_nobody() -> Sequence[Replacement]:
-    return [(BlockedClients, "on_effects", lambda _self, _effects: None)]
+    return [(WaitQueues, "on_effects", lambda _self, _effects: None)]
 
 
 _RECOUNT: Final = "check_tally"

@@ -11,7 +11,8 @@ from respraft.engine.ready_keys import ReadyKeys
 from respraft.replica.answer import Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
-from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, SERVE_S_MAX, BlockedClients
+from respraft.server.clients.blocking import KEYS_BYTES_MAX, KEYS_MAX, BlockedClients
+from respraft.server.clients.wait_queues import SERVE_S_MAX
 from respraft.server.runtime.effect_queue import EffectQueue
 from tests.simulation.process import SimulatedLoop
 
@@ -34,7 +35,7 @@ class _Timer:
 
 
 class Room:
-    """Implements `blocking.Owner`, and the event loop of the blocked clients."""
+    """Implements `blocked_client.Owner`, and the event loop of the blocked clients."""
 
     def __init__(self, node: "SimulatedNode", loop: SimulatedLoop) -> None:
         self._node = node
@@ -76,16 +77,16 @@ class Room:
         """Give the group of any client to the node."""
         refusal = self._node.driver.submit(group)
         if refusal is None:
-            self.waiting.submitted(group)
+            self.waiting.queues.submitted(group)
         return refusal
 
     def withdraw(self, client: Client) -> bool:
-        """See `blocking.Owner`."""
+        """See `blocked_client.Owner`."""
         self._node.replica.client_gone(client)
         return self._node.replica.withdraw(client)
 
     def holds_writes(self) -> bool:
-        """See `blocking.Owner`."""
+        """See `blocked_client.Owner`."""
         return self._node.replica.gate.is_closed
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
@@ -93,9 +94,9 @@ class Room:
         return ReplyError(refusal.name, "refused")
 
     def next_log_time_ms(self) -> int:
-        """See `blocking.Owner`."""
+        """See `blocked_client.Owner`."""
         return self._node.replica.next_log_time_ms
 
     def ready_keys(self) -> ReadyKeys:
-        """See `blocking.Owner`."""
+        """See `blocked_client.Owner`."""
         return self._node.machine.ready_keys(self._node.replica.log_time_ms)

@@ -52,7 +52,8 @@ from respraft.replica.health import RECOVERY_MS
 from respraft.replica.message import ForwardRequest
 from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.replica.status import ReplicaMessage
-from respraft.server.clients.blocking import CHECK_S, Request
+from respraft.server.clients.blocked_client import Request
+from respraft.server.clients.wait_queues import CHECK_S
 from respraft.storage import state_batches
 from tests.simulation import all_types, checkers, churn, faults, queues, sizes, stalls
 from tests.simulation.chaos import Chaos, calm

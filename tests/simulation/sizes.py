@@ -103,8 +103,8 @@ BY_NODE: Final[Table] = {
     "keyspace.rows.MAP_BYTES": (1000, 1, 5000),
     "keyspace.sorted_keys.PIECE_KEYS": (512, 1, 3),
     "storage.key_ranges.RUN_ROWS_MIN": (8, 1, 2),
-    "server.clients.blocking.TRIES_MAX": (256, 1, 2),
-    "server.clients.blocking.PORTION_MAX": (5000, 3),
+    "server.clients.wait_queues.TRIES_MAX": (256, 1, 2),
+    "server.clients.wait_queues.PORTION_MAX": (5000, 3),
     "server.runtime.effect_queue.PORTION": (500, 1),
 }
 

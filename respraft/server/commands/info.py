@@ -101,7 +101,7 @@ def _sentinel_server(server: ServerView) -> Fields:
 
 def _clients(server: ServerView) -> Fields:
     clients = list(server.clients)
-    blocking_keys, keys_of_groups = server.blocked.count_keys()
+    blocking_keys, keys_of_groups = server.blocked.queues.count_keys()
     return {
         "connected_clients": len(clients),
         "cluster_connections": 0,

@@ -18,20 +18,17 @@ from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import NULL_ARRAY, PairMap, is_nil
+from respraft.server.clients.blocked_client import KEY_BYTES
 from respraft.server.clients.blocking import (
     BARRIER_PAUSE_S,
     BARRIERS_AT_ONCE,
-    CHECK_S,
-    KEY_BYTES,
     KEYS_BYTES_MAX,
     KEYS_MAX,
-    PORTION_MAX,
     RETRY_S,
     SEEN_LAG_MS,
-    SERVE_S_MAX,
-    TRIES_MAX,
     BlockedClients,
 )
+from respraft.server.clients.wait_queues import CHECK_S, PORTION_MAX, SERVE_S_MAX, TRIES_MAX
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
 from respraft.server.runtime.refusals import refusal_error
@@ -127,7 +124,7 @@ class Node:
     def deliver_effects(self) -> None:
         """Give the blocked clients the effects so far, although the event loop stands still."""
         effects, self.keyspace.effects = self.keyspace.effects, []
-        self.blocked.on_effects(effects)
+        self.blocked.queues.on_effects(effects)
 
     def go_on(self) -> None:
         """Let the event loop make its passes again."""
@@ -163,7 +160,7 @@ class Node:
 
         self._submitted.append(group.client)
         self.loop.call_soon(execute)
-        self.blocked.submitted(group)
+        self.blocked.queues.submitted(group)
         return None
 
     def withdraw(self, client: Client) -> bool:
@@ -354,7 +351,7 @@ def test_many_readers_of_a_stream_are_tried_in_portions() -> None:
     replies = [node.wait("XREAD BLOCK 0 STREAMS s $") for _ in range(2 * TRIES_MAX + 1)]
     node.tries, node.stands_still = 0, True
     node("XADD s 1-1 a b")
-    node.blocked.on_effects(node.keyspace.effects)
+    node.blocked.queues.on_effects(node.keyspace.effects)
     assert node.tries == TRIES_MAX
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -417,7 +414,7 @@ def test_clients_that_take_many_elements_are_tried_in_portions() -> None:
     replies = [node.wait(f"BLMPOP 0 1 a LEFT COUNT {count}") for _ in range(3)]
     node.stands_still = True
     node("RPUSH a" + " x" * 3 * count)
-    node.blocked.on_effects(node.keyspace.effects)
+    node.blocked.queues.on_effects(node.keyspace.effects)
     assert node.tries == 1
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -429,7 +426,7 @@ def test_queues_wait_for_the_next_pass_if_the_others_have_taken_long() -> None:
     replies = [node.wait(f"BLPOP {key} 0") for key in "abc"]
     node.stands_still, node.look_s = True, 2 * SERVE_S_MAX
     node("RPUSH a 1", "RPUSH b 1", "RPUSH c 1")
-    node.blocked.on_effects(node.keyspace.effects)
+    node.blocked.queues.on_effects(node.keyspace.effects)
     assert node.tries == 1
     node.keyspace.effects, node.stands_still = [], False
     node.finish()
@@ -856,9 +853,9 @@ def test_from_level_3_the_order_of_keys_decides_after_a_transaction() -> None:
 def test_a_blocking_command_counts_as_one_call_however_often_it_is_tried(line: str, other: str) -> None:
     node = node_with_group()
     reply = node.wait(line)
-    assert node.blocked.count_keys() == (1, int("GROUP" in line))
+    assert node.blocked.queues.count_keys() == (1, int("GROUP" in line))
     node(other)
     node.sleep(1)
-    assert reply.resolved and node.blocked.count_keys() == (0, 0)
+    assert reply.resolved and node.blocked.queues.count_keys() == (0, 0)
     usage = node.keyspace.machine.meter.of(line.split(maxsplit=1)[0].encode())
     assert usage.calls + usage.untimed == 1

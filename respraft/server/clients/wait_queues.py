@@ -1,0 +1,416 @@
+"""The blocked clients of each key, and whom to try when the key changes. See `blocking.py`.
+
+* **How many tries?** As many as the key has elements for, for those who have waited longest. One try for each
+  change of a key would not be enough: another client may take the element first, and bring one back.
+* **A push by a client of this node** brings a try with it, in the same log entry. So a blocked client gets
+  the element as soon as the push is answered, and other nodes do not try their clients for it.
+* **XREADGROUP CLAIM** also waits for the time at which a pending entry has been idle for long enough. A timer
+  brings a try then. This node only estimates the log's time: the try decides.
+"""
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from respraft.engine.acl.users import all_attributed, original
+from respraft.engine.catalog.definition import Args, Definition
+from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effects import DATABASE_CHANGED, PLACE_BITS
+from respraft.engine.multi import NAME as TRANSACTION
+from respraft.engine.multi import Watched, decode_transaction, encode_transaction, is_slow_to_decode
+from respraft.engine.ready_keys import ReadyKeys
+from respraft.keyspace.record import STREAM
+from respraft.replica.command_group import Client, CommandGroup
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import Reply
+from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, QueueName, Request, WaitState
+
+SERVE_S_MAX: Final = 0.01
+"""Time for serving queues at once. The other queues follow in the next pass of the event loop."""
+
+TRIES_MAX: Final = 256
+"""Clients of one queue that are tried at once: 5 ms of work. The other clients follow later."""
+
+PORTION_MAX: Final = 5_000
+"""Elements that these clients take together, plus the keys that they name: about 10 ms of work."""
+
+BATCH_BYTES_MAX: Final = 16 << 20
+"""Memory of the clients whose tries may be one transaction."""
+
+CLAIM_PAUSE_S: Final = 0.01
+"""Pause after a try for an idle entry has found nothing, because this node's clock is ahead of the log's."""
+
+CHECK_S: Final = 1.0
+"""How often to check whether another type has replaced a stream that a consumer of a group waits for. The
+effects of all types would say it at once, but they would cost something for each SET."""
+
+NO_STREAM: Final = ReplyError("UNBLOCKED", "the stream key no longer exists")
+NO_GROUP: Final = ReplyError("NOGROUP", "the consumer group this client was blocked on no longer exists")
+
+
+class Claimers:
+    """The clients of one queue that also take idle entries. The first one has waited longest."""
+
+    __slots__ = ("idle_ms", "last_since_ms", "last_tried", "pauses", "timer")
+
+    def __init__(self) -> None:
+        self.idle_ms: dict[BlockedClient, int] = {}
+        self.timer: asyncio.TimerHandle | None = None
+        """Serves the queue when an entry is idle for long enough."""
+        self.last_tried: BlockedClient | None = None
+        self.last_since_ms = 0
+        """Since when the entry was idle for which that client was tried."""
+        self.pauses = False
+        """See `CLAIM_PAUSE_S`."""
+
+    def stop_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
+
+
+class WaitQueues:
+    """Implements `EffectReceiver`."""
+
+    def __init__(
+        self,
+        owner: Owner,
+        clients: Mapping[Client, BlockedClient],
+        loop: asyncio.AbstractEventLoop,
+        lookup: Callable[[bytes], Definition | None],
+        clock_s: Callable[[], float],
+        try_one: Callable[[BlockedClient, Name, list[Name] | None], None],
+        try_together: Callable[[list[BlockedClient], Name, Args], None],
+        finish: Callable[[BlockedClient, Reply], None],
+    ) -> None:
+        """Begin empty. `BlockedClients` keeps `clients` up to date, and gives the last three functions."""
+        self._owner = owner
+        self._clients = clients
+        self._loop = loop
+        self._try = try_one
+        self._try_together = try_together
+        self._finish = finish
+        self._lookup = lookup
+        self._clock_s = clock_s
+        # For each key and queue those who wait; the first one has waited longest.
+        self._queues: dict[Name, dict[QueueName, dict[BlockedClient, None]]] = {}
+        self._claimers: dict[tuple[Name, QueueName], Claimers] = {}
+        # For `_serve_changed`. Each queue has the log index of the effect that has changed it, or 0.
+        self._changed: OrderedDict[tuple[Name, QueueName], int] = OrderedDict()
+        self._serves = False  # `_serve_changed` is going to run.
+        self._checks = False  # `_check` is going to run.
+
+    def add(self, blocked: BlockedClient) -> None:
+        for name in blocked.keys:
+            self._queues.setdefault(name, {}).setdefault(blocked.queue, {})[blocked] = None
+            if blocked.idle_ms is not None:
+                self._claimers.setdefault((name, blocked.queue), Claimers()).idle_ms[blocked] = (
+                    blocked.idle_ms
+                )
+
+    def remove(self, blocked: BlockedClient) -> None:
+        for name in blocked.keys:
+            queues = self._queues[name]
+            queue = queues[blocked.queue]
+            del queue[blocked]
+            if not queue:
+                del queues[blocked.queue]
+            elif not blocked.reads:
+                self._serve_soon(name, blocked.queue)  # The client may not have taken its element.
+            if not queues:
+                del self._queues[name]
+            if blocked.idle_ms is not None:
+                claimers = self._claimers[name, blocked.queue]
+                del claimers.idle_ms[blocked]
+                if not claimers.idle_ms:
+                    self._claimers.pop((name, blocked.queue)).stop_timer()
+
+    def has_others(self, blocked: BlockedClient) -> bool:
+        """Tell whether other clients compete with this one for a key."""
+        return any(len(self._queues[name][blocked.queue]) > 1 for name in blocked.keys)
+
+    def count_keys(self) -> tuple[int, int]:
+        """Return for how many keys clients wait, and for how many of them consumers of a group do."""
+        return len(self._queues), len(self._keys_of_consumers())
+
+    def submitted(self, group: CommandGroup) -> None:
+        """Try one client for each push of a group that was just submitted. More clients may be tried when the
+        push has been executed."""
+        if not self._queues or not group.writes or isinstance(group.client, Request):
+            return
+        if self._owner.holds_writes():  # The push may be refused. Otherwise its effect brings the try.
+            return
+        pushes = self._pushes_of(group)
+        pushed = {name for name, _ in pushes}
+        first: Name | None = None
+        steps = keys = 0
+        for name, kind in pushes:  # The list grows, because a try of BLMOVE is a push, too.
+            queues = self._queues.get(name)
+            if queues is None or self._owner.ready_keys().type_of(*name) not in (0, kind):
+                continue
+            first = first or name
+            for queue in queues.values():
+                steps += 1
+                if steps > TRIES_MAX or keys > PORTION_MAX:
+                    return
+                blocked = _next_taker(queue, kind)
+                if blocked is None:
+                    continue
+                keys += blocked.key_count
+                # A client with several keys may get what is left in the first key of the group. And its try
+                # would prefer a key in front of that one, although it is filled later.
+                if len(blocked.keys) == 1 or (
+                    name == first and pushed.isdisjoint(blocked.keys_in_front(name))
+                ):
+                    self._try(blocked, name, None)
+                    if blocked.waits.for_keys is None:
+                        self._add_push(pushes, blocked.database, blocked.args)
+
+    def on_effects(self, effects: Sequence[KeyEffect]) -> None:
+        """Try clients for whose keys something has happened."""
+        names: dict[Name, int] = {}
+        for effect in effects:
+            names.setdefault((effect.database, effect.key), effect.revision >> PLACE_BITS)
+        for database in dict.fromkeys([each.database for each in effects if each.kind == DATABASE_CHANGED]):
+            names |= dict.fromkeys([name for name in self._queues if name[0] == database], 0)
+        self._serve(names)
+
+    def on_effects_missed(self) -> None:
+        """Try clients of all keys."""
+        self._serve(dict.fromkeys(self._queues, 0))
+
+    def check_streams(self) -> None:
+        """Call `_check` from now on, while consumers wait."""
+        if not self._checks:
+            self._checks = True
+            self._loop.call_later(CHECK_S, self._check)
+
+    def _check(self) -> None:
+        """End the wait of consumers whose stream has expired, or was replaced by another type."""
+        names = self._keys_of_consumers()
+        self._checks = bool(names)
+        if names:
+            self._loop.call_later(CHECK_S, self._check)
+            ready = self._owner.ready_keys()
+            self._serve({name: 0 for name in names if ready.type_of(*name) != STREAM})
+
+    def _keys_of_consumers(self) -> dict[Name, int]:
+        return {name: 0 for each in self._clients.values() if each.group is not None for name in each.keys}
+
+    def _pushes_of(self, group: CommandGroup) -> list[tuple[Name, int]]:
+        """Return key and type of each push in a group, also inside transactions. A push may still fail."""
+        pushes: list[tuple[Name, int]] = []
+        for args in group.writes:
+            if args[0] == TRANSACTION:
+                if is_slow_to_decode(args):  # Its effects bring the tries.
+                    continue
+                transaction = decode_transaction(args)
+                for database, inner in zip(transaction.databases, transaction.commands, strict=True):
+                    self._add_push(pushes, database, inner)
+            else:
+                self._add_push(pushes, group.database, args)
+        return pushes
+
+    def _add_push(self, pushes: list[tuple[Name, int]], database: int, args: Args) -> None:
+        args = original(args)
+        definition = self._lookup(args[0])
+        if definition is not None and definition.pushes is not None:
+            position, kind = definition.pushes
+            pushes.append(((database, args[position]), kind))
+
+    def _serve(self, names: Mapping[Name, int]) -> None:
+        """Try as many of the clients blocked on these keys as would find something.
+
+        Each key comes with the log index of its first effect, or 0.
+        """
+        for name, index in names.items():
+            for queue_name in self._queues.get(name, ()):
+                self._changed.setdefault((name, queue_name), index)
+        self._serve_changed()
+
+    def serve_with(self, blocked: BlockedClient) -> None:
+        """Do what `_serve` does, but only for one client and for those that compete with it."""
+        for name in blocked.keys:
+            if blocked.state is not WaitState.DONE:
+                self._serve_queue(
+                    name, {blocked: None} if blocked.reads else self._queues[name][blocked.queue]
+                )
+
+    def _serve_soon(self, name: Name, queue_name: QueueName) -> None:
+        """Serve a queue in the next pass of the event loop."""
+        self._changed.setdefault((name, queue_name), 0)
+        self._schedule()
+
+    def _schedule(self) -> None:
+        if self._changed and not self._serves:
+            self._serves = True
+            self._loop.call_soon(self._next_pass)
+
+    def _next_pass(self) -> None:
+        self._serves = False
+        self._serve_changed()
+
+    def _serve_changed(self) -> None:
+        until_s = self._clock_s() + SERVE_S_MAX
+        try:
+            for _ in range(len(self._changed)):  # Queues that are added meanwhile wait for the next pass.
+                (name, queue_name), index = self._changed.popitem(last=False)
+                queue = self._queues.get(name, {}).get(queue_name)
+                if queue is not None:
+                    self._serve_queue(name, queue, index)
+                if self._clock_s() > until_s:
+                    break
+        finally:
+            self._schedule()
+
+    def _serve_queue(self, name: Name, queue: dict[BlockedClient, None], index: int = 0) -> None:
+        """Try the clients of a queue that would find something. `index`: of the entry that has changed it."""
+        ready = self._owner.ready_keys()
+        first = next(iter(queue))
+        if first.group is None and ready.type_of(*name) != first.waits.type:
+            return
+        due = self._due_readers(ready, name, queue) if first.reads else self._due(ready, name, queue)
+        if index and first.waits.type != STREAM and self._try_first_filled(ready, name, due, index):
+            return
+        for blocked in due:
+            self._try(blocked, name, blocked.keys_to_try(ready))
+        if self._claimers:
+            self._serve_claimers(ready, name, first.queue)
+
+    def _serve_claimers(self, ready: ReadyKeys, name: Name, queue_name: QueueName) -> None:
+        """Try the first client for which a pending entry is idle for long enough, or set the timer.
+
+        One try at a time is enough, because its end serves the queue again.
+        """
+        claimers = self._claimers.get((name, queue_name))
+        if claimers is None or claimers.pauses:
+            return
+        claimers.stop_timer()
+        since_ms = ready.idle_since(name[0], name[1], queue_name[1] or b"")
+        if since_ms is None:
+            return
+        idle_time = self._owner.next_log_time_ms() - since_ms
+        due = [blocked for blocked, idle_ms in claimers.idle_ms.items() if idle_ms <= idle_time]
+        if not due:
+            # The log's time may run differently from this node's clock, so no timer is long.
+            delay_s = min((min(claimers.idle_ms.values()) - idle_time) / 1000, CHECK_S)
+            claimers.timer = self._loop.call_later(delay_s, self._serve_soon, name, queue_name)
+        elif any(blocked.tried is not None for blocked in due):
+            return
+        elif claimers.last_tried is due[0] and claimers.last_since_ms == since_ms:
+            claimers.pauses = True
+            claimers.timer = self._loop.call_later(CLAIM_PAUSE_S, self._end_pause, claimers, name, queue_name)
+        else:
+            claimers.last_tried, claimers.last_since_ms = due[0], since_ms
+            self._try(due[0], name, None)
+
+    def _end_pause(self, claimers: Claimers, name: Name, queue_name: QueueName) -> None:
+        claimers.pauses, claimers.last_tried = False, None
+        self._serve_soon(name, queue_name)
+
+    def _due(self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]) -> list[BlockedClient]:
+        """Return the clients of a queue for whom the key has elements, without those that are tried.
+
+        If there are many, the others follow when these have their replies.
+        """
+        first = next(iter(queue))
+        if first.group is not None and first.available(ready, name, 0) is None:
+            return self._end_consumers(ready, name, queue)
+        places: dict[BlockedClient, int] = {}  # How many elements go to the clients in front of each one.
+        taken = keys = 0
+        for number, blocked in enumerate(queue):
+            if len(places) == TRIES_MAX or taken + keys >= PORTION_MAX or number >= PORTION_MAX:
+                break
+            # Clients that are tried for another key leave this one to the others.
+            if blocked.tried is None:
+                places[blocked] = taken
+                keys += blocked.key_count
+            if blocked.tried is None or blocked.tried.key in (None, name[1]):
+                taken += blocked.takes
+        if not places:
+            return []
+        available = first.available(ready, name, max(places.values()) + 1) or 0
+        return [blocked for blocked, place in places.items() if place < available]
+
+    def _end_consumers(
+        self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+    ) -> list[BlockedClient]:
+        """End the wait for a consumer group that is gone. Return the clients whose error the log gives.
+
+        Redis 7.0 has errors of its own for those that are blocked already. The state is newer than the one in
+        which they were blocked, so they need no further barrier.
+        """
+        if ready.compat.redis_7_4:
+            return [blocked for blocked in islice(queue, TRIES_MAX) if blocked.tried is None]
+        error = NO_GROUP if ready.type_of(*name) == STREAM else NO_STREAM
+        for blocked in [blocked for blocked in queue if blocked.state is WaitState.BLOCKED]:
+            self._finish(blocked, error)
+        return [blocked for blocked in queue if blocked.tried is None]
+
+    def _due_readers(
+        self, ready: ReadyKeys, name: Name, queue: dict[BlockedClient, None]
+    ) -> list[BlockedClient]:
+        """Return readers that would find something. If there are many, the others follow in the next pass."""
+        has_more: dict[bytes, bool] = {}  # By id. Most readers have the same one.
+        due: list[BlockedClient] = []
+        keys = 0
+        for blocked in queue:
+            if len(due) == TRIES_MAX or keys >= PORTION_MAX:
+                self._serve_soon(name, blocked.queue)
+                break
+            if blocked.state is WaitState.BLOCKED:
+                after = min(blocked.ids_for(name))
+                if after not in has_more:
+                    has_more[after] = ready.entries_after(*name, after, 1) > 0
+                if has_more[after]:
+                    due.append(blocked)
+                    keys += blocked.key_count
+        return due
+
+    def _try_first_filled(self, ready: ReadyKeys, name: Name, due: list[BlockedClient], index: int) -> bool:
+        """Let a key serve blocked clients before the keys that the same entry has filled later, as in Redis.
+
+        The tries are one transaction that watches these keys. If one of them changes meanwhile, the clients
+        get ordinary tries.
+
+        Returns:
+            Whether the clients were tried: one of them has such a key in front of this one.
+        """
+        in_front = {blocked: blocked.keys_in_front(name) for blocked in due}
+        filled = [
+            other
+            for blocked, others in in_front.items()
+            for other in others
+            if ready.type_of(*other) == blocked.waits.type
+        ]
+        if not filled or not all(blocked.confirmed for blocked in due):
+            return False
+        changes = {ready.revision_of(*each) for each in (name, *filled)}
+        if any(each >> PLACE_BITS != index for each in changes):
+            return False
+        if len(changes) == 1 and ready.compat.redis_7_4:  # One transaction or script has filled them all.
+            return False
+        if sum([blocked.memory_bytes for blocked in due]) > BATCH_BYTES_MAX:
+            return False
+        commands: list[Args] = []
+        watched = {name: None}
+        for blocked in due:
+            watched |= dict.fromkeys(in_front[blocked])
+            others = [other for other in blocked.keys_to_try(ready) or blocked.keys if other != name]
+            commands += all_attributed(blocked.client.user, [blocked.command_for([name, *others])])
+        revisions = [Watched(*each, ready.revision_of(*each)) for each in watched]
+        transaction = encode_transaction(commands, [name[0]] * len(commands), revisions)
+        self._try_together(due, name, transaction)
+        return True
+
+
+def _next_taker(queue: dict[BlockedClient, None], kind: int) -> BlockedClient | None:
+    """Return the first client of a queue that is not tried yet, if it takes elements of this type."""
+    for place, blocked in enumerate(queue):
+        if blocked.reads or blocked.waits.type != kind or place == TRIES_MAX:
+            break
+        if blocked.tried is None:
+            return blocked
+    return None
