@@ -156,9 +156,7 @@ def name_of(command: Command) -> str:
 def keys_named(database: int, args: list[bytes]) -> list[tuple[int | None, bytes]]:
     """Return the keys of a command, with their databases."""
     name = args[0].upper()
-    definition = KEYSPACE.lookup(name)
-    if definition is not None and definition.subcommands and len(args) > 1:
-        definition = definition.subcommands.get(args[1].upper())
+    definition = KEYSPACE.find(args)
     if definition is None or len(args) < definition.args_min:
         return []
     if name == b"MOVE":

@@ -75,6 +75,13 @@ class CommandTable:
             return definition
         return definition.subcommands.get(subcommand_name.upper())
 
+    def find(self, args: Args) -> Definition | None:
+        """Return the command or the subcommand that a call names, whatever its other arguments are."""
+        definition = self.lookup(args[0])
+        if definition is None or not definition.subcommands or len(args) == 1:
+            return definition
+        return definition.subcommands.get(args[1].upper())
+
     def check(self, args: Args) -> Definition | ReplyError:
         """Return the definition of what a client sent, or the error that refuses it.
 

@@ -106,7 +106,7 @@ def help_(server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
 
 def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     """Return the keys of a command, as Redis finds them for COMMAND."""
-    definition = _looked_up(table, args)
+    definition = table.find(args)
     if definition is None:
         raise ReplyError("ERR", "Invalid command specified")
     if not definition.keys.step and definition.more_keys is None:
@@ -119,13 +119,6 @@ def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     if definition.flags & NO_MANDATORY_KEYS:
         return []
     raise ReplyError("ERR", "Invalid arguments specified for command")
-
-
-def _looked_up(table: CommandTable, args: list[bytes]) -> Definition | None:
-    definition = table.lookup(args[0])
-    if definition is None or not definition.subcommands or len(args) == 1:
-        return definition
-    return table.named(b"%b|%b" % (args[0], args[1]))
 
 
 def _with_subcommands(table: CommandTable) -> Iterator[Definition]:

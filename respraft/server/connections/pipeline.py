@@ -357,9 +357,7 @@ class RequestQueue:
 
     def _count_rejected(self, args: Command) -> None:
         self.on_refused(args)
-        definition = self._table.lookup(args[0])
-        if definition is not None and definition.subcommands and len(args) > 1:
-            definition = definition.subcommands.get(args[1].upper())
+        definition = self._table.find(args)
         if definition is not None:
             self._meter.of(definition.name).rejected += 1
 
