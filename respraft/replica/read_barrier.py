@@ -93,7 +93,7 @@ class ReadBarrier:
         if (leader, term) != self._target:
             self._target = (leader, term)
             self._ask_again()
-        elif self._under_way and now_ms - self._asked_ms >= self._raft.election_timeout_ms:
+        elif self._under_way and now_ms - self._asked_ms >= self._patience_ms():
             self._ask_again()
         self.holding = False
         if leader == NOBODY or self._under_way or not (self._gathering or self._refresh or self._is_wanted):
@@ -166,6 +166,11 @@ class ReadBarrier:
         groups = [group for *_, waiting in self._confirmed for group in waiting]
         self._confirmed.clear()
         return refuse(groups, reason)
+
+    def _patience_ms(self) -> int:
+        """Return when a request counts as lost. One without reads must not hold those that arrive."""
+        holds_others = self._gathering and not self._asked
+        return self._raft.heartbeat_ms if holds_others else self._raft.election_timeout_ms
 
     def _ask_again(self) -> None:
         self._gathering = [*self._asked, *self._gathering]

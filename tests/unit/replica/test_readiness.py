@@ -185,3 +185,15 @@ def test_a_leader_that_ignores_the_padding_answers_a_trial() -> None:
     cluster.lose = strip
     stays(cluster, 5000, lambda: all(map(is_ready, cluster.live())))
     assert answers and not any(answer.padding for answer in answers)
+
+
+def test_a_read_does_not_wait_for_the_lost_barrier_of_a_trial() -> None:
+    cluster = ready_cluster()
+    node, client = cluster.followers()[0], object()
+    cluster.lose = lambda sent: FAULTS["gets no barrier"](sent, node.id)
+    cluster.until(lambda: node.replica.readiness.is_trying)
+    cluster.advance(node.core.config.heartbeat_ms + TICK_MS)
+    cluster.lose = lambda sent: False
+    cluster.submit(node.id, client, ["GET k"])
+    cluster.advance(TICK_MS)
+    assert node.replies(client) == [None]
