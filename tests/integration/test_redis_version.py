@@ -6,13 +6,14 @@ from collections.abc import Iterator
 import pytest
 import redis
 
+from respraft.compat import FEATURE_LEVEL
 from tests.integration import wire
 from tests.integration.cluster import PATIENT, Cluster, ClusterFactory
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 
 
-def test_commands_that_arrive_before_the_cluster_has_formed_see_level_3(make_cluster: ClusterFactory) -> None:
+def test_commands_that_arrive_before_the_cluster_has_formed_see_its_level(make_cluster):
     cluster = make_cluster(nodes=2, settings={"client": {"park_ms": 120_000, "request_timeout_ms": 125_000}})
     cluster.launch(1)
     cluster.wait_listening(1)
@@ -22,7 +23,7 @@ def test_commands_that_arrive_before_the_cluster_has_formed_see_level_3(make_clu
         client.send("HELLO 2 | ZINCRBY z 0.1 m | ZRANK z m WITHSCORE")
         assert client.read()[3].startswith(b"7.4.")
         cluster.start(2)
-        assert cluster.status(2)["feature_level"] == 3
+        assert cluster.status(2)["feature_level"] == FEATURE_LEVEL
         assert [client.read(), client.read()] == [b"0.1", [0, b"0.1"]]
 
 

@@ -1,7 +1,8 @@
 """A data type that exists only in tests. This file and a line in the table are all that it needs."""
 
 from respraft.commands.types.data_type import DataType
-from respraft.engine.catalog.definition import FIRST, WRITE, command
+from respraft.engine.catalog.definition import FIRST, WRITE
+from respraft.engine.catalog.documentation import own_command
 from respraft.keyspace.collection import Value
 from respraft.rdb.primitives import BadValue
 
@@ -35,8 +36,9 @@ class CounterType(DataType):
         ctx.save(key, new)
 
 
-@command("COUNTER.ADD", arity=2, flags=WRITE, keys=FIRST)
+@own_command("COUNTER.ADD", complexity="O(1)", arity=2, flags=WRITE, keys=FIRST)
 def add(ctx, args):
+    """Add 1 to a counter."""
     counter = ctx.open(Counter, args[1])
     counter.count += 1
     ctx.save(args[1], counter, CounterType.event, "counter.add")

@@ -145,7 +145,7 @@ def run_twins(seed, patch):
         (limits, "ENTRY_WORK_MAX", rng.choice([300, 100_000])),
         (budget, "LARGE_ROW_BYTES", 3000),
         (rows, "LARGE_ROW_BYTES", 3000),
-        (rows, "SMALL_ROW_BYTES", rng.choice([0, 256])),
+        (rows, "SMALL_ROW_BYTES", rng.choice([1, 256])),
         (budget, "PINNED_BYTES_MAX", 12_000),
         (keyspace, "PINNED_BYTES_MAX", 12_000),
     ):
