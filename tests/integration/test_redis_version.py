@@ -8,7 +8,7 @@ import redis
 
 from respraft.compat import FEATURE_LEVEL
 from tests.integration import wire
-from tests.integration.cluster import PATIENT, Cluster, ClusterFactory
+from tests.integration.cluster import PATIENT, Cluster
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 
