@@ -28,8 +28,8 @@ LONG_COMMANDS_LEVEL: Final = 3
 """From this level on, a node accepts commands and transactions that only a worker can run."""
 
 
-class _Level2:
-    """The switches up to level 2. Those of a released level do not change any more."""
+class Compat:
+    """The switches of one feature level. Get one from `at_level`. Those of a released level never change."""
 
     def __init__(self, level: int) -> None:
         self.level: Final = level
@@ -61,12 +61,7 @@ class _Level2:
         self.fans_out_client_commands: Final = level >= 2
         """Nodes answer their peers' CLIENT LIST, KILL and UNBLOCK."""
 
-
-class _NewerRedis(_Level2):
-    """The switches of level 3 that bring what Redis and Valkey have added or changed since Redis 7.0."""
-
-    def __init__(self, level: int) -> None:
-        super().__init__(level)
+        # Level 3: what Redis and Valkey have added or changed since Redis 7.0.
 
         self.redis_7_4: Final = level >= 3
         """The version, replies, errors and number formats are those of Redis 7.4, not of 7.0."""
@@ -96,12 +91,7 @@ class _NewerRedis(_Level2):
         self.scripts_call_info: Final = level >= 3
         """Scripts can call INFO server (`engine/scripts/commands.py`)."""
 
-
-class _Level3(_NewerRedis):
-    """The other switches of level 3."""
-
-    def __init__(self, level: int) -> None:
-        super().__init__(level)
+        # Level 3: the rest.
 
         self.charges_rows: Final = level >= 3
         """Writes pay for the bytes of their rows and replies, and a scan for keys pays for expired ones only
@@ -153,13 +143,6 @@ class _Level3(_NewerRedis):
         """No state has rows of e3e9476, unless it is marked for their conversion."""
         self.files_for_large_values: Final = level >= 3
         """The log has payload files (`storage/log_payloads.py`), and the state has blob files."""
-
-
-class Compat(_Level3):
-    """The switches of one feature level. Get one from `at_level`."""
-
-    def __init__(self, level: int) -> None:
-        super().__init__(level)
 
         # Level 4.
 
