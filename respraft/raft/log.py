@@ -5,7 +5,7 @@
                                |<------- cached in memory -------->|
                                    ^ commit_index may lie on either side
 
-Invariants (`check_invariants` tests them after every step of a test):
+Invariants (`tests/unit/raft/invariants.py` checks them after every step of a test):
 
 * Indexes are contiguous. From the base on, terms and times never decrease.
 * base <= applied_index <= handed_index <= commit_index <= last_index, and handed_index <= stable_index.
@@ -347,28 +347,6 @@ class RaftLog:
             self.applied_index == self.handed_index <= index <= min(self.commit_index, self.stable_index)
         ), f"a state of entry {index} cannot replace that of entry {self.applied_index}"
         self.applied_index = self.handed_index = index
-
-    def check_invariants(self) -> None:
-        """Assert the invariants in the module's docstring. This looks at the cached part of the log."""
-        assert self.applied_index <= self.handed_index <= self.commit_index <= self.last_index
-        assert self.durable_first_index <= self.first_index == self.base.index + 1 <= self._cache_low
-        if self.restoring:
-            assert self.stable_index == 0 and self.handed_index == self.base.index
-            assert self._cache_low == self.first_index, "the unstable tail is not cached whole"
-        else:
-            assert self.base.index <= self.applied_index
-            assert self.handed_index <= self.stable_index <= self.last_index
-            assert self._cache_low <= self.stable_index + 1, "the unstable tail is not cached whole"
-        assert self._cache_low + len(self._cache) == self.last_index + 1
-        size = sum(len(entry.payload) + ENTRY_OVERHEAD_BYTES for entry in self._cache)
-        assert size == self._cache_bytes, "the size of the cache is wrong"
-        for place, entry in enumerate(self._cache):
-            assert entry.index == self._cache_low + place, "indexes are not contiguous"
-            before = self._cache[place - 1] if place else entry
-            assert before.term <= entry.term and before.time_ms <= entry.time_ms
-        last = self._cache[-1] if self._cache else self.base
-        if last.index == self.last_index:
-            assert (last.term, last.time_ms) == (self.last_term, self.last_time_ms)
 
     def _ends_with(self, entry: Entry) -> None:
         assert entry.term >= self.last_term, "terms never decrease along the log"

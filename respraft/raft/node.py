@@ -404,7 +404,6 @@ class RaftNode(RaftState):
             last_term=log.last_term,
             stable_index=log.stable_index,
             commit_index=log.commit_index,
-            commit_term=log.term(log.commit_index),
             applied_index=log.applied_index,
             configuration=self.configuration,
             peers=peers,
@@ -412,27 +411,6 @@ class RaftNode(RaftState):
             transfer_to=self.transfer.target if self.transfer is not None else NOBODY,
             clock_skew_ms=self.clock.skew_ms,
         )
-
-    def check_invariants(self) -> None:
-        """Assert what must hold between two calls. For tests: this looks at the whole cached log."""
-        self.log.check_invariants()
-        assert self.log.last_term <= self.term, "the log holds entries of a newer term than the node's"
-        assert self.durable_term <= self.term, "the term on disk is newer than the node's"
-        assert (self.role is Role.LEADER) == (self.leader == self.node_id)
-        assert (self.role is Role.LEADER) == self.clock.leading
-        if self.role in (Role.CANDIDATE, Role.LEADER):
-            assert self.vote == self.node_id, "a candidate votes for itself"
-        if self.role is not Role.LEADER:
-            assert not self.peers and not len(self.reads), "only a leader has peers and waiting reads"
-            assert self.transfer is None, "only a leader transfers leadership"
-            return
-        assert self.durable_term == self.term, "a leader's term is on disk"
-        for peer in self.peers.values():
-            assert peer.match_index < peer.next_index <= self.last_index + 1
-            assert peer.match_index <= self.last_index
-            assert peer.inflight_bytes == sum(size for _, size in peer.inflight)
-            assert not (peer.probing and peer.inflight), "a probed peer has no appends in flight"
-            assert peer.probing or not peer.snapshot, "a peer that gets a snapshot is not streaming"
 
     # Other terms
 

@@ -141,9 +141,6 @@ class RaftStatus:
     stable_index: Index
     """The last index on disk. 0 while a received snapshot replaces the log."""
     commit_index: Index
-    commit_term: Term
-    """Term of the entry at `commit_index`. If it is below `term`, more entries may be committed than this
-    node knows: it has not heard of a commit in this term yet."""
     applied_index: Index
     configuration: Configuration | None
     peers: tuple[PeerStatus, ...]

@@ -29,6 +29,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.node import RaftNode
 from respraft.raft.ready import HardState, LogWrite, Ready, Role
+from tests.unit.raft.invariants import check_node
 
 TICK_MS = 10
 WALL_START_MS = 1_700_000_000_000
@@ -193,7 +194,7 @@ class Host:
         """End a turn: do what the node asks for."""
         while True:
             ready = self.node.take_ready(write_allowed=True)
-            self.node.check_invariants()
+            check_node(self.node)
             self.cluster.on_ready(self, ready)
             for to, message in ready.messages:
                 self.cluster.send(self.id, to, message)

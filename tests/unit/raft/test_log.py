@@ -8,6 +8,7 @@ from respraft.raft.log import ENTRY_OVERHEAD_BYTES, RaftLog
 from respraft.raft.message import KIND_NORMAL, Entry
 from respraft.raft.ready import HardState, LogWrite
 from tests.unit.raft.cluster import Disk, entries_of
+from tests.unit.raft.invariants import check_log
 
 FEW = settings(max_examples=60)
 
@@ -34,7 +35,7 @@ def test_a_conflict_removes_everything_after_it() -> None:
     assert log.splice(entries_of([1, 3], first=2)) == (3, 1)
     assert terms_of(log) == [1, 1, 3]
     assert (log.last_index, log.last_term, log.stable_index) == (3, 3, 2)
-    log.check_invariants()
+    check_log(log)
 
 
 def test_committed_entries_are_never_replaced() -> None:
@@ -154,7 +155,7 @@ def test_the_cache_is_limited_but_keeps_all_unstable_entries() -> None:
     assert len(log._cache) == 100, "unstable entries exist only in the cache"
     disk.write(LogWrite(1, HardState(1), log.take_unstable(), []))
     log.write_done()
-    log.check_invariants()
+    check_log(log)
     assert len(log._cache) <= 10
     assert [entry.index for entry in log.iterate(1)] == list(range(1, 101))
 
@@ -163,7 +164,7 @@ def test_the_term_before_a_conflict_below_the_cache_is_read_from_disk() -> None:
     log = log_of(1, 2, 2, 3, cache=0)
     log.splice(entries_of([4], first=3))
     assert (log.last_index, log.last_term, log.term(2), log.stable_index) == (3, 4, 2, 2)
-    log.check_invariants()
+    check_log(log)
 
 
 @FEW
@@ -198,7 +199,7 @@ def test_after_a_splice_the_log_agrees_with_the_leader(
         return
     log = log_of(*ours)
     log.splice(entries_of(theirs[base:high], first=base + 1))
-    log.check_invariants()
+    check_log(log)
     kept = ours[high:] if high <= common else []
     assert terms_of(log) == theirs[:high] + kept
 

@@ -17,6 +17,7 @@ from respraft.raft.message import (
 )
 from respraft.raft.ready import Role
 from tests.unit.raft.cluster import Cluster, Disk, Host, configuration_of, entries_of
+from tests.unit.raft.invariants import check_log
 
 
 def log_of(*terms: int, applied: int, cache: int = 1 << 20) -> RaftLog:
@@ -52,7 +53,7 @@ def cut_cluster() -> tuple[Cluster, Host, Host]:
 def test_a_compacted_log_has_its_base_and_the_later_entries(cache: int) -> None:
     log = log_of(1, 1, 2, 3, 3, applied=4, cache=cache)
     log.compact_to(3)
-    log.check_invariants()
+    check_log(log)
     assert (log.base, log.first_index, log.last_index) == (SnapshotPoint(3, 2, 0), 4, 5)
     assert log.matches(3, 2) and not log.matches(3, 1)
     assert [entry.index for entry in log.iterate(4)] == [4, 5]
@@ -71,9 +72,9 @@ def test_a_log_can_be_emptied_and_continues_after_its_base() -> None:
     log.compact_to(2)
     assert (log.first_index, log.last_index, log.last_term) == (3, 2, 1)
     log.splice(entries_of([2], first=3))
-    log.check_invariants()
+    check_log(log)
     log.splice(entries_of([3], first=3))  # A conflict directly after the base.
-    log.check_invariants()
+    check_log(log)
     assert log.term(2) == 1 and log.term(3) == 3
 
 
@@ -101,16 +102,16 @@ def test_trap_14_a_write_in_flight_makes_nothing_durable_after_a_snapshot() -> N
     log.splice(entries_of([1, 1, 1], first=2))
     log.take_unstable()
     log.restore(SnapshotPoint(2, 2, 0))
-    log.check_invariants()
+    check_log(log)
     log.splice(entries_of([2, 2], first=3))
     log.write_done()  # This write began before the snapshot.
-    log.check_invariants()
+    check_log(log)
     assert log.stable_index == 0
     log.commit_to(4)
     assert not log.has_committed()
     assert log.take_base() == SnapshotPoint(2, 2, 0)
     log.write_done()
-    log.check_invariants()
+    check_log(log)
     assert log.stable_index == 2
     assert [entry.index for entry in log.take_unstable()] == [3, 4]
     log.write_done()
