@@ -4,8 +4,9 @@ import itertools
 from typing import Final
 
 from respraft.engine.catalog.definition import Definition
-from respraft.engine.catalog.documentation import group, published, summary, syntax
+from respraft.engine.catalog.documentation import docs_of, group, published
 from respraft.server.commands.table import COMMANDS
+from tools.command_syntax import syntax
 from tools.markdown import link, table
 from tools.published import OF_REDIS_8
 from tools.source import find, one_line
@@ -44,7 +45,7 @@ def _runnable(command: Definition) -> list[Definition]:
 
 
 def _line(command: Definition) -> str:
-    text = summary(command).rstrip(".") + "."
+    text = docs_of(command)["summary"].rstrip(".") + "."
     if group(command) == "raft":
         name, _, subcommand = command.name.decode().partition("|")
         return f"- {f'{link(name, _RAFT_PAGE)} {subcommand}'.rstrip()}: {text}\n"

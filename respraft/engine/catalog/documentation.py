@@ -143,7 +143,7 @@ def command_info(definition: Definition, compat: Compat = CURRENT) -> list[Any]:
 
 def command_docs(definition: Definition) -> dict[bytes, Any]:
     """Return the value of COMMAND DOCS's reply for one command."""
-    docs: dict[bytes, Any] = _reply(_facts(definition)["docs"])
+    docs: dict[bytes, Any] = _reply(docs_of(definition))
     if definition.subcommands:
         docs[b"subcommands"] = {
             subcommand.full_name.encode(): command_docs(subcommand)
@@ -152,16 +152,15 @@ def command_docs(definition: Definition) -> dict[bytes, Any]:
     return docs
 
 
-def summary(definition: Definition) -> str:
-    """Return what the command does, in one line."""
-    text: str = _facts(definition)["docs"]["summary"]
-    return text
+def docs_of(definition: Definition) -> dict[str, Any]:
+    """Return the summary, the group and the arguments of a command, as Redis publishes them."""
+    docs: dict[str, Any] = _facts(definition)["docs"]
+    return docs
 
 
 def group(definition: Definition) -> str:
     """Return the group of the command: string, generic, connection ..."""
-    name: str = _facts(definition)["docs"]["group"]
-    return name
+    return str(docs_of(definition)["group"])
 
 
 def categories(definition: Definition, compat: Compat = CURRENT) -> list[str]:
@@ -174,12 +173,6 @@ def key_specifications(definition: Definition) -> list[dict[str, Any]]:
     """Return where the keys of the command are, and what it does with them (`catalog/key_specs.py`)."""
     specifications: list[dict[str, Any]] = _facts(definition)["key_specifications"]
     return specifications
-
-
-def syntax(definition: Definition) -> str:
-    """Return the command in the notation of Redis: `GETEX key [EX seconds | PERSIST]`."""
-    arguments = _facts(definition)["docs"].get("arguments", [])
-    return " ".join([definition.name.decode().replace("|", " "), *map(_argument_syntax, arguments)])
 
 
 def _facts(definition: Definition, compat: Compat = CURRENT) -> dict[str, Any]:
@@ -247,23 +240,6 @@ def _field(name: str, value: Any) -> Any:
 
 def _statuses(flags: Iterable[str]) -> SetReply:
     return SetReply([SimpleString(flag) for flag in flags])
-
-
-def _argument_syntax(description: Mapping[str, Any]) -> str:
-    kind, flags = description["type"], description.get("flags", ())
-    token = description.get("token", "")
-    parts = [_argument_syntax(part) for part in description.get("arguments", [])]
-    if kind == "oneof":
-        is_enclosed = list(flags) == ["optional"] and not token
-        value = " | ".join(parts) if is_enclosed else f"<{' | '.join(parts)}>"
-    elif kind == "block":
-        value = " ".join(parts)
-    else:
-        value = "" if kind == "pure-token" else description.get("display_text", description["name"])
-    text = f"{token} {value}".strip()
-    if "multiple" in flags:
-        text += f" [{text if 'multiple_token' in flags else value} ...]"
-    return f"[{text}]" if "optional" in flags else text
 
 
 def help_reply(command: str, lines: Sequence[str], compat: Compat) -> Reply:

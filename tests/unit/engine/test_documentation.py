@@ -7,10 +7,11 @@ import pytest
 
 from respraft.compat import at_level
 from respraft.engine.catalog.definition import Definition
-from respraft.engine.catalog.documentation import command_docs, command_info, syntax
+from respraft.engine.catalog.documentation import command_docs, command_info
 from respraft.resp.replies import RESP2, RESP3, encode
 from respraft.server.commands.table import COMMANDS
 from tests.unit.commands.redis_server import FROZEN, REFERENCE, reference
+from tools.command_syntax import syntax
 from tools.published import NEWER, NEWER_OPTIONS
 
 NIL = (b"*1\r\n$-1\r\n", b"*1\r\n_\r\n")

@@ -4,12 +4,13 @@ from typing import Any
 
 import pytest
 
-from respraft.engine.catalog.documentation import categories, command_docs, command_info, syntax
+from respraft.engine.catalog.documentation import categories, command_docs, command_info
 from respraft.library import machine as machine_module
 from respraft.library.commands import OwnCommand, command, to_reply
 from respraft.library.errors import CommandError
 from respraft.library.machine import Context, Machine
 from respraft.resp.replies import OK
+from tools.command_syntax import syntax
 
 NOW = Context(1, 1000, 7)
 
