@@ -13,7 +13,7 @@ from typing import Any, Final, cast
 import hiredis
 import msgspec
 
-from respraft.net.url import DEFAULT_HOST, DEFAULT_PORT, Url, parse_urls
+from respraft.net.url import DEFAULT_HOST, DEFAULT_PORT, Url
 
 CONNECT_S: Final = 5.0
 LOGIN_S: Final = 20.0
@@ -119,11 +119,6 @@ def server_at(url: Url, *, user: str = "", password: str = "") -> Server:
         database=url.database,
         tls=url.tls,
     )
-
-
-def parse_server(text: str) -> Server:
-    """Return the first server of a text, with no other password than its own. Raises ConfigError."""
-    return server_at(parse_urls(text)[0])
 
 
 def client_context(file: Path | None = None, directory: Path | None = None) -> ssl.SSLContext:

@@ -8,13 +8,13 @@ from typing import Any, Final, TypeAlias
 import pytest
 
 from respraft.cli.survey import survey
-from respraft.net.client import parse_server
 from respraft.server.stats.diagnosis import judge
 from tests.integration.cluster import PATIENT, STEADY, Cluster, merged
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK
 from tests.integration.wire import Connection
+from tests.support.addresses import parse_server
 
 IMPATIENT: Final = 3
 """This node soon refuses writes that wait. Tests send it no commands that could time out otherwise."""

@@ -18,7 +18,7 @@ from respraft.migration.importer import Importer
 from respraft.migration.psync import Replica
 from respraft.migration.source import Source
 from respraft.migration.target import Target
-from respraft.net.client import Connection, ServerFailed, packed, parse_server
+from respraft.net.client import Connection, ServerFailed, packed
 from tests.compat.moving.move import move
 from tests.integration.certificates import Files
 from tests.integration.cluster import REPOSITORY, Cluster
@@ -26,6 +26,7 @@ from tests.integration.commands import address, done, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import free_ports
 from tests.integration.redis import port_of, redis_server
+from tests.support.addresses import parse_server
 
 pytestmark = pytest.mark.requires_tool("redis-server")
 

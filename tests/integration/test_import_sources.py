@@ -13,13 +13,13 @@ import redis
 from respraft.commands.cluster import slot_of
 from respraft.migration.psync import Replica
 from respraft.migration.source import Source, SourceChanged
-from respraft.net.client import parse_server
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.ports import LOOPBACK, free_ports
 from tests.integration.redis import port_of, redis_server
 from tests.integration.test_exact_import import AT_ONCE, importing, raw, url
+from tests.support.addresses import parse_server
 
 pytestmark = pytest.mark.requires_tool("redis-server")
 

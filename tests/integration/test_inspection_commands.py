@@ -8,10 +8,11 @@ import pytest
 from rich.console import Group
 
 from respraft.cli.bigkeys import KEYS_AT_ONCE, Survey, tables
-from respraft.net.client import Connection, parse_server
+from respraft.net.client import Connection
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.commands import address, done, refused
 from tests.integration.eventually import eventually
+from tests.support.addresses import parse_server
 
 
 def test_bigkeys_shows_the_largest_keys_of_each_type(shared_cluster: Cluster) -> None:

@@ -10,7 +10,6 @@ import pytest
 import redis
 
 from respraft.cli.survey import survey, survey_any
-from respraft.net.client import parse_server
 from respraft.server.stats.diagnosis import judge, level_of
 from respraft.server.stats.node_view import UP, NodeView
 from respraft.version import VERSION
@@ -22,6 +21,7 @@ from tests.integration.eventually import eventually
 from tests.integration.injection import injected
 from tests.integration.ports import free_ports
 from tests.integration.releases import COMMITS, code_of
+from tests.support.addresses import parse_server
 
 
 def findings(cluster: Cluster, node_id: int) -> str:

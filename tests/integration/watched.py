@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from typing import Final
 
 from respraft.cli.survey import survey
-from respraft.net.client import parse_server
 from respraft.server.stats.diagnosis import Diagnosis, judge
 from tests.integration.cluster import Cluster
 from tests.integration.commands import address
 from tests.integration.eventually import eventually
 from tests.integration.prometheus import Prometheus
+from tests.support.addresses import parse_server
 
 
 class Watched:

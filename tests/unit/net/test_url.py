@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from respraft.config.values import ConfigError
-from respraft.net.client import parse_server
 from respraft.net.url import Url, parse_urls
+from tests.support.addresses import parse_server
 
 
 @pytest.mark.parametrize(
