@@ -24,7 +24,7 @@ from respraft.engine.charges import spend_on_draws, spend_on_pops
 from respraft.engine.context import Context
 from respraft.engine.effects import GENERIC_EVENT, SET_EVENT
 from respraft.engine.long.sliced_reads import read_all
-from respraft.engine.parsing.arguments import parse_from, parse_pop_count
+from respraft.engine.parsing.arguments import parse_from, parse_limit, parse_pop_count
 from respraft.engine.parsing.numbers import INT64_MAX, parse_int64_within
 from respraft.engine.sampling import draw
 from respraft.keyspace.sets import Set, collected
@@ -182,12 +182,7 @@ def sintercard(ctx: Context, args: Args) -> int:
     number = parse_from(args[1], 1, "numkeys should be greater than 0")
     if number > len(args) - 2:
         raise ReplyError("ERR", "Number of keys can't be greater than number of args")
-    options = args[2 + number :]
-    limit = 0
-    for at in range(0, len(options), 2):
-        if options[at].upper() != b"LIMIT" or at + 1 == len(options):
-            raise syntax_error()
-        limit = parse_from(options[at + 1], 0, "LIMIT can't be negative")
+    limit = parse_limit(args[2 + number :])
     found = len(_intersection(ctx, _open_all(ctx, args[2 : 2 + number]), limit))
     return min(found, limit) if limit else found
 

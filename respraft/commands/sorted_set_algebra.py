@@ -19,7 +19,7 @@ from respraft.engine.catalog.definition import (
     counted,
 )
 from respraft.engine.context import Context
-from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.parsing.arguments import parse_limit
 from respraft.engine.parsing.numbers import parse_double, parse_int64
 from respraft.keyspace.packed_scores import SCORE_BYTES, decode_score, encode_score
 from respraft.keyspace.record import SET
@@ -86,11 +86,7 @@ def zdiffstore(ctx: Context, args: list[bytes]) -> int:
 def zintercard(ctx: Context, args: list[bytes]) -> int:
     """ZINTERCARD numkeys key [key ...] [LIMIT limit]."""
     sources, options = _open_sources(ctx, args, 1)
-    limit = 0
-    for at in range(0, len(options), 2):
-        if options[at].upper() != b"LIMIT" or at + 1 == len(options):
-            raise syntax_error()
-        limit = parse_from(options[at + 1], 0, "LIMIT can't be negative")
+    limit = parse_limit(options)
     found = len(_intersection(ctx, _Operation([(source, 1.0) for source in sources], max, False)))
     return min(found, limit) if limit else found
 

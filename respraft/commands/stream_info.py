@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from respraft.commands.stream_groups import no_such_group
 from respraft.commands.stream_ids import format_id
-from respraft.commands.streams import entry_reply, find_stream, take_entries
+from respraft.commands.streams import entry_reply, existing_stream, take_entries
 from respraft.costs import INFO_GROUP_ELEMENTS, INFO_PENDING_ELEMENTS
 from respraft.engine.catalog.definition import (
     LOADING,
@@ -24,7 +24,7 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.stream_groups import NEVER_ACTIVE, Consumer, Group
 from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import UNKNOWN_COUNT, Stream, signed_count
-from respraft.resp.errors import no_such_key, wrong_subcommand
+from respraft.resp.errors import wrong_subcommand
 from respraft.resp.replies import Reply
 
 _HELP: Final = (
@@ -43,7 +43,7 @@ _LISTED: Final = 10
 @command("XINFO|STREAM", arity=-3, flags=READONLY | RETURNS_DATA, keys=SECOND, work=18)
 def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
     """Describe a stream. FULL adds entries, groups and consumers."""
-    stream = _existing_stream(ctx, args[2])
+    stream = existing_stream(ctx, args[2])
     reply: dict[bytes, Any] = {
         b"length": stream.length,
         b"radix-tree-keys": stream.nodes,
@@ -77,7 +77,7 @@ def xinfo_stream(ctx: Context, args: Args) -> dict[bytes, Any]:
 @command("XINFO|GROUPS", arity=3, flags=READONLY | RETURNS_DATA, keys=SECOND, work=6)
 def xinfo_groups(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     """Return the groups of a stream."""
-    stream = _existing_stream(ctx, args[2])
+    stream = existing_stream(ctx, args[2])
     groups = stream.groups()
     ctx.budget.spend(len(groups))
     return [
@@ -96,7 +96,7 @@ def xinfo_groups(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
 @command("XINFO|CONSUMERS", arity=4, flags=READONLY | RETURNS_DATA, keys=SECOND, work=6)
 def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
     """Return the consumers of a group."""
-    group = _existing_stream(ctx, args[2]).group(args[3])
+    group = existing_stream(ctx, args[2]).group(args[3])
     if group is None:
         raise no_such_group(args[2], args[3])
     ctx.budget.spend(group.consumers)
@@ -115,13 +115,6 @@ def xinfo_consumers(ctx: Context, args: Args) -> list[dict[bytes, Any]]:
 def xinfo_help(ctx: Context, _args: Args) -> Reply:
     """Return the subcommands."""
     return charged_help(ctx, "XINFO", _HELP)
-
-
-def _existing_stream(ctx: Context, key: bytes) -> Stream:
-    stream = find_stream(ctx, key)
-    if stream is None:
-        raise no_such_key()
-    return stream
 
 
 def _describe_producers(ctx: Context, producers: Producers) -> dict[bytes, int]:

@@ -3,7 +3,7 @@
 from typing import Final
 
 from respraft.commands.stream_ids import MILLISECONDS_BYTES, parse_id
-from respraft.commands.streams import find_stream
+from respraft.commands.streams import existing_stream
 from respraft.costs import FORGOTTEN_IID_ELEMENTS, IID_ELEMENTS
 from respraft.engine.catalog.definition import DENY_OOM, FAST, FIRST, WRITE, Args, command
 from respraft.engine.charges import spend_on_nodes
@@ -11,7 +11,7 @@ from respraft.engine.context import Context
 from respraft.engine.parsing.numbers import parse_int64
 from respraft.keyspace.stream_producers import Producers
 from respraft.keyspace.streams import Stream
-from respraft.resp.errors import ReplyError, no_such_key, syntax_error
+from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, SimpleString
 
 DURATION_MAX_S: Final = 86_400
@@ -26,7 +26,7 @@ _RANGES: Final = {_DURATION: (DURATION_MAX_S, "seconds"), _SIZE: (IIDS_MAX, "ent
 @command("XCFGSET", arity=-2, flags=WRITE | FAST, keys=FIRST, level=3, work=12)
 def xcfgset(ctx: Context, args: Args) -> SimpleString:
     """Set for how long XADD IDMP remembers ids, and how many of each producer. A change forgets them all."""
-    stream = _existing_stream(ctx, args[1])
+    stream = existing_stream(ctx, args[1])
     given = _parse_settings(args)
     producers = _open_producers(ctx, args[1], stream)
     settings = given.get(_DURATION, producers.duration_s), given.get(_SIZE, producers.size_max)
@@ -43,7 +43,7 @@ def xidmprecord(ctx: Context, args: Args) -> SimpleString:
     key, producer, iid, entry_id = args[1], args[2], args[3], parse_id(args[4])
     if not producer or not iid:
         raise ReplyError("ERR", f"{'idempotent' if producer else 'producer'} ID must be non-empty")
-    stream = _existing_stream(ctx, key)
+    stream = existing_stream(ctx, key)
     spend_on_nodes(ctx, stream, 1)
     if stream.get(entry_id) is None:
         raise ReplyError("ERR", "No such message in stream")
@@ -61,13 +61,6 @@ def xidmprecord(ctx: Context, args: Args) -> SimpleString:
 def time_of(ctx: Context, entry_id: bytes) -> int:
     """Return the log's time at which an entry was added, as far as its id tells. It is not after now."""
     return min(ctx.unix_time.to_log(int.from_bytes(entry_id[:MILLISECONDS_BYTES], "big")), ctx.now_ms)
-
-
-def _existing_stream(ctx: Context, key: bytes) -> Stream:
-    stream = find_stream(ctx, key)
-    if stream is None:
-        raise no_such_key()
-    return stream
 
 
 def _open_producers(ctx: Context, key: bytes, stream: Stream) -> Producers:

@@ -102,6 +102,14 @@ def find_stream(ctx: Context, key: bytes) -> Stream | None:
     return ctx.open(Stream, key) if ctx.exists(key) else None
 
 
+def existing_stream(ctx: Context, key: bytes) -> Stream:
+    """Return the stream of a key, which must exist."""
+    stream = find_stream(ctx, key)
+    if stream is None:
+        raise no_such_key()
+    return stream
+
+
 def take_entries(
     ctx: Context, entries: Iterable[tuple[bytes, list[bytes]]], count: int
 ) -> list[tuple[bytes, list[bytes]]]:

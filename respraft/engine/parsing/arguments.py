@@ -55,3 +55,13 @@ def parse_pop_options(args: list[bytes], sides: tuple[bytes, bytes]) -> tuple[li
             raise syntax_error()
         count = parse_from(args[at + 1], 1, "count should be greater than 0")
     return args[2:side_at], args[side_at].upper() == sides[0], count
+
+
+def parse_limit(options: list[bytes]) -> int:
+    """Return the last LIMIT of SINTERCARD or ZINTERCARD; 0: none."""
+    limit = 0
+    for at in range(0, len(options), 2):
+        if options[at].upper() != b"LIMIT" or at + 1 == len(options):
+            raise syntax_error()
+        limit = parse_from(options[at + 1], 0, "LIMIT can't be negative")
+    return limit
