@@ -9,7 +9,7 @@ does what the returned `Ready` says:
    `snapshot`, the write removes the whole log. It then contains the hard state, the name of the received
    snapshot, and the new base of the log. The driver does not wait for the write: it goes on with messages,
    ticks, proposals and the next `Ready`. At most one write is in flight. Everything that arrives meanwhile
-   goes into the next one.
+   goes into the next one. Concurrent writes would be smaller, and lower the throughput.
 3. **When the write is durable**, call `persisted(write.number)`. Then send `write.messages`, except those
    whose term is no longer the node's. Never send them earlier: each one is a promise about what is on disk.
 4. **Apply `committed`** in order, then call `applied()`. Each entry is handed out once in the life of a
