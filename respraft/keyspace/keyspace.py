@@ -305,20 +305,6 @@ class Keyspace:
         """Return about how much memory the row cache takes."""
         return self._tally.read_bytes
 
-    def check_tally(self) -> None:
-        """Assert that the tally agrees with a recount of all open maps. For tests: it looks at each row."""
-        tally = self._tally
-        maps = {rows for database in self._by_number for rows in database.maps()}
-        collections = {rows for database in self._by_number for rows in database.collections.values()}
-        cached = {rows for rows in maps if rows.weigh_read()}
-        assert collections | cached <= tally.reading.keys() <= maps, "exactly the open maps can be evicted"
-        assert {rows for rows in maps if rows.changed} <= tally.changed.keys(), "a change would be lost"
-        assert tally.changed.keys() <= maps, "a closed map would be written"
-        size = sum([rows.weigh_read() for rows in maps]) + sum([cache.recount() for cache in tally.dropped])
-        assert tally.read_bytes == size, "the read cache is miscounted"
-        weight, recount = sum([rows.weigh() for rows in maps]), sum([rows.recount() for rows in maps])
-        assert tally.changed_bytes >= weight >= recount, "changes are undercounted"
-
     @property
     def changed_bytes(self) -> int:
         """Return about how much memory the buffered changes take."""

@@ -311,11 +311,6 @@ def prefix_of(kind: bytes, database: int, number: int | None = None) -> bytes:
     return prefix if number is None else prefix + _long(number)
 
 
-def record_key(database: int, key: bytes) -> bytes:
-    """Return the store key of a key's record."""
-    return prefix_of(RECORDS, database) + placed(key)
-
-
 def count_key(database: int) -> bytes:
     """Return the store key of a database's numbers of records."""
     return COUNTS + bytes((database,))

@@ -143,12 +143,6 @@ class RowCache:
             if self._shrink_shard(number):
                 yield True
 
-    def recount(self) -> int:
-        """Return what `size` should be. For tests: it looks at each row."""
-        assert self._count == sum(map(len, self._shards)), "the rows are miscounted"
-        rows = sum([sum(map(len, shard)) + sum(map(len, shard.values())) for shard in self._shards])
-        return rows + sum(map(len, self._absent)) + self._overhead * (self._count + len(self._absent))
-
     def _is_sparse(self, entries: Sized) -> bool:
         return sys.getsizeof(entries) > self._overhead * (len(entries) + 2)
 

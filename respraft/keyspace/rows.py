@@ -149,7 +149,7 @@ class Tally:
         self.dropped: deque[RowCache] = deque()
         """Caches that no map uses any more. To free one at once would stop the event loop."""
         self.read_bytes = 0
-        """The sum of `weigh_read` of all open maps, and the size of the dropped caches."""
+        """The memory of all open maps with their caches, and the size of the dropped caches."""
         self.read_bytes_max = read_bytes_max
         """Above this, maps cache only the rows that a budget pins."""
         self.written_bytes = 0
@@ -602,19 +602,9 @@ class Rows:
         """Return the memory of the recent changes."""
         return ROW_OVERHEAD_BYTES * len(self._recent.rows) + self._recent.size
 
-    def recount(self) -> int:
-        """Return what `weigh` should. For tests: it looks at each row."""
-        return sum(
-            [ROW_OVERHEAD_BYTES + len(key) + len(row or b"") for key, row in self._recent.rows.items()]
-        )
-
     def weigh_present(self) -> int:
         """Return the bytes of the recently written rows that are there. No cache changes this number."""
         return sum([len(key) + len(value) for key, value in self._recent.rows.items() if value is not None])
-
-    def weigh_read(self) -> int:
-        """Return the memory of the map itself, and of its row cache. For tests: it looks at each row."""
-        return (MAP_BYTES if self._collection else 0) + self._read.recount()
 
     def _begin_changes(self, keys: list[bytes]) -> None:
         """Give the journal what it needs to undo a change of many rows."""

@@ -33,7 +33,7 @@ from respraft.replica.payload import KIND_VERDICT, UnknownPayload, has_commands,
 from respraft.replica.proposer import Proposer
 from respraft.replica.session import SessionTable
 from respraft.replica.state_machine import FAILURES, Effect, LongRun, LongWrite, Verdict
-from respraft.replica.status import LongWriteStatus, ReplicaCounters, ReplicaMessage
+from respraft.replica.status import LongWriteStatus, ReplicaMessage
 from respraft.worker.interface import TaskState
 
 REPORT_MS: Final = 100.0
@@ -97,7 +97,6 @@ class Gate:
         proposer: Proposer,
         client: ClientConfig,
         send: Callable[[NodeId, ReplicaMessage], None],
-        counters: ReplicaCounters,
     ) -> None:
         """Begin open.
 
@@ -107,14 +106,12 @@ class Gate:
             proposer: Takes back its batches that lie behind the long entry.
             client: How long a client waits for the outcome of `kill`.
             send: Sends a message to another node.
-            counters: Increased here.
         """
         self._core = core
         self._applier = applier
         self._proposer = proposer
         self._client = client
         self._send = send
-        self._counters = counters
         self._wait: _Wait | None = None
         self._answers: list[Answer] = []
 
@@ -217,10 +214,8 @@ class Gate:
             if run is None or run.state is not TaskState.DONE:
                 return None
             answers, effects = self._applier.keep_long(wait.entry, run, now_ms)
-            self._counters.long_writes_kept += 1
         else:
             answers, effects = self._applier.drop_long(wait.entry, wait.write, wait.verdict, now_ms), []
-            self._counters.long_writes_dropped += 1
         self.abandon()
         return wait.entry, answers, effects
 

@@ -16,7 +16,6 @@ from respraft.replica.applier import Applier
 from respraft.replica.leader_transfer import LeaderTransfer
 from respraft.replica.payload import KIND_OPEN, TIME_PAYLOAD, UnknownPayload, parse_foreign
 from respraft.replica.state_machine import Machine
-from respraft.replica.status import ReplicaCounters
 
 TIME_ENTRY_MS: Final = 100.0
 """Least time between two entries that only advance the log's time."""
@@ -32,7 +31,6 @@ class Leader:
         applier: Applier,
         machine: Machine,
         raft: RaftConfig,
-        counters: ReplicaCounters,
     ) -> None:
         """Begin as a node that does not lead.
 
@@ -41,14 +39,12 @@ class Leader:
             applier: Has the sessions of the applied state.
             machine: Knows the next expire time.
             raft: Limits the time of a leadership transfer, and the bytes that wait for the disk.
-            counters: Increased here.
         """
         self.transfer = LeaderTransfer(raft)
         self._raft = raft
         self._core = core
         self._applier = applier
         self._machine = machine
-        self._counters = counters
         self._admission: tuple[Term, Admission] | None = None
         self._reported: set[NodeId] = set()  # Nodes that sent unreadable payloads in this term.
         self._time_entry_ms = 0.0
@@ -130,7 +126,6 @@ class Leader:
         # The next entry can follow at once.
         if expire_at <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
             self._time_entry_ms = now_ms
-            self._counters.time_entries += 1
             core.propose(TIME_PAYLOAD)
 
     def report_commit(self, peer: NodeId) -> None:

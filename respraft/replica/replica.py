@@ -145,9 +145,7 @@ class Replica:
         self._loading = core.commit_index - self._applier.index > LOADING_ENTRIES
         # After a start, the state may be behind the log, and not know the newest processes of other nodes.
         self._lives_in_log = lives_in(core.log.iterate(self._applier.index + 1))
-        self.leading = Leader(
-            core=core, applier=self._applier, machine=machine, raft=config.raft, counters=self.counters
-        )
+        self.leading = Leader(core=core, applier=self._applier, machine=machine, raft=config.raft)
         self._forwarding = Forwarding(
             core=core,
             proposer=self._proposer,
@@ -164,7 +162,6 @@ class Replica:
             proposer=self._proposer,
             client=config.client,
             send=self._send,
-            counters=self.counters,
         )
         self._installing: InstallSnapshot | None = None  # The snapshot that the running write names.
         self._barrier = ReadBarrier(client=config.client, raft=config.raft)

@@ -79,12 +79,9 @@ class ReplicaCounters(msgspec.Struct):
     reads_answered: int = 0
     reads_stale: int = 0  # Included in `reads_answered`.
     reads_at_entry: int = 0  # Reads that needed a log entry because a key had expired.
-    time_entries: int = 0
     flushes: int = 0  # Completed flushes of the state.
     snapshots_installed: int = 0
     replies_lost: int = 0  # Groups of this node's clients that a snapshot contained.
-    long_writes_kept: int = 0
-    long_writes_dropped: int = 0
 
 
 class Samples(msgspec.Struct):

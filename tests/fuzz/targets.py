@@ -24,7 +24,7 @@ from msgspec import structs
 from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import Kind
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import count_key, encode_counts, record_key
+from respraft.keyspace.record import RECORDS, count_key, encode_counts, placed, prefix_of
 from respraft.migration.commands import commands_of, divided
 from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
@@ -212,7 +212,7 @@ TARGETS: Final[Mapping[str, Callable[[bytes], None]]] = {
 def _machine_with(record: bytes) -> KeyspaceMachine:
     """Return a keyspace with one key, whose record is damaged."""
     store = MemoryStateStore()
-    store.write({record_key(0, b"key"): record, count_key(0): encode_counts(1, 0)})
+    store.write({prefix_of(RECORDS, 0) + placed(b"key"): record, count_key(0): encode_counts(1, 0)})
     return KeyspaceMachine(store, lookup=lookup)
 
 

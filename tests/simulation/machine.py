@@ -26,6 +26,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode
 from respraft.storage.state_interface import StateStore
 from tests.support.long_commands import entry_left
+from tests.support.tally import check_tally
 
 INTERNAL_ERROR: Final = b"internal error"
 
@@ -169,7 +170,7 @@ class WatchedMachine(KeyspaceMachine):
 
     def check_tally(self) -> None:
         """Check the byte counts of the caches against a recount."""
-        self._keyspace.check_tally()
+        check_tally(self._keyspace)
 
     def _check_errors(self) -> None:
         """A script may catch an internal error, so that no reply shows it."""

@@ -8,7 +8,15 @@ from respraft.engine.catalog.definition import Kind
 from respraft.engine.effect_types import KeyEffect
 from respraft.engine.effects import ALL_EFFECTS
 from respraft.engine.state_machine import KeyspaceMachine
-from respraft.keyspace.record import NO_EXPIRE_TIME, count_key, encode_counts, encode_record, record_key
+from respraft.keyspace.record import (
+    NO_EXPIRE_TIME,
+    RECORDS,
+    count_key,
+    encode_counts,
+    encode_record,
+    placed,
+    prefix_of,
+)
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.commands.table import COMMANDS
@@ -31,7 +39,9 @@ class Keyspace:
         self._store = MemoryStateStore()
         if other_type is not None:
             record = encode_record(OTHER_TYPE, NO_EXPIRE_TIME, 1, b"")
-            self._store.write({record_key(0, other_type): record, count_key(0): encode_counts(1, 0)})
+            self._store.write(
+                {prefix_of(RECORDS, 0) + placed(other_type): record, count_key(0): encode_counts(1, 0)}
+            )
         self.machine = KeyspaceMachine(self._store, lookup=lookup, rng=random.Random(0))
         self.machine.want_effects(ALL_EFFECTS)
         self.effects: list[KeyEffect] = []

@@ -25,6 +25,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state import RocksStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.tally import check_tally
 
 pytestmark = pytest.mark.interpreted("these tests lower the limits, which mypyc compiles in as constants")
 
@@ -339,7 +340,7 @@ def is_too_big(reply):
 def test_a_limit_for_bytes_undoes_the_whole_transaction(node, line):
     assert is_too_big(node.transaction("SET first 1", line))
     assert node.transaction("EXISTS first new", "LLEN list") == [0, MANY]
-    node.machine._keyspace.check_tally()
+    check_tally(node.machine._keyspace)
 
 
 def test_an_entry_of_an_earlier_level_replays_without_the_new_charges(node):

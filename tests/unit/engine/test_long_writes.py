@@ -19,6 +19,7 @@ from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import check_tally, recount_changes
 
 NOON_MS: Final = 1_700_000_000_000
 
@@ -167,7 +168,7 @@ def test_an_earlier_keyspace_is_freed_in_steps() -> None:
     records = keyspace.databases[0].records
     records.replace_many({b"%d" % number: b"" for number in range(5 * EVICTED_AT_ONCE)})
     assert len(list(keyspace.release())) >= 5
-    assert records.recount() == 0
+    assert recount_changes(records) == 0
 
 
 @pytest.mark.parametrize(
@@ -218,7 +219,7 @@ def test_the_records_that_it_has_not_changed_stay_cached(
     reads = [(0, [b"GET", key]) for key in (b"a", b"b", b"c", b"absent")]
     assert machine.read(reads, NOON_MS, NOON_MS) == [b"a", b"b", b"c", None]
     keep(machine, transaction(*[line.encode().split() for line in lines]))
-    machine._keyspace.check_tally()
+    check_tally(machine._keyspace)
     store.lookups = 0
     assert machine.read(reads, NOON_MS, NOON_MS) == values
     assert store.lookups == lookups

@@ -21,6 +21,7 @@ from respraft.storage.state_thread import ThreadedStateStore
 from tests.simulation.all_types import DATABASES, WORDS, draw_command
 from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
 from tests.support.small_limits import rows_soon
+from tests.support.tally import check_tally
 from tests.unit.commands.test_stream_options import AHEAD, draw_lines
 from tests.unit.storage.by_hand import ByHand
 
@@ -120,7 +121,7 @@ class Twin:
         charges = entry_left(machine._executor.budget), machine._keyspace.written_bytes
         machine.expire(index, time_ms)
         machine.commit({})
-        machine._keyspace.check_tally()
+        check_tally(machine._keyspace)
         return [encode(reply, RESP3) for at, reply in enumerate(replies) if at not in of_reads], charges
 
     def disturb(self, time_ms, database):

@@ -12,6 +12,7 @@ from respraft.keyspace.rows import end_of
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.tally import check_tally
 
 NOON = 1_700_000_000_000
 LARGE = "x" * 5000
@@ -40,7 +41,7 @@ class Node:
         self.index += 1
         replies = self.machine.apply(self.index, NOON, commands, (), ())
         self.machine.commit({})
-        self.keyspace.check_tally()
+        check_tally(self.keyspace)
         return replies
 
     def run(self, *lines):
@@ -96,7 +97,7 @@ def test_a_stale_map_does_not_evict_the_open_one_of_its_prefix():
     node.run("RPUSH list second")
     assert stale.get(b"missing") is None
     database.evict(stale)
-    node.keyspace.check_tally()
+    check_tally(node.keyspace)
     assert node.run("LRANGE list 0 -1") == [[LARGE.encode(), b"second"]]
 
 

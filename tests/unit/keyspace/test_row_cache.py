@@ -16,6 +16,7 @@ from respraft.keyspace.row_cache import ABSENT_KEYS_MAX, EVICTED_AT_ONCE, SHARDS
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.keyspace.write_buffer import UNKNOWN
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import check_tally, recount_cache
 from tests.unit.keyspace.test_caches import LARGE, Node
 
 KEYS = [b"key:%05d" % number for number in range(4 * EVICTED_AT_ONCE)]
@@ -32,7 +33,7 @@ def filled(count, value=b"v"):
 def turns(node, count=50):
     for _ in range(count):
         node.machine.takes_more()
-    node.keyspace.check_tally()
+    check_tally(node.keyspace)
 
 
 def with_written_keys(**sizes):
@@ -77,7 +78,7 @@ def test_a_cache_has_what_was_added_and_neither_taken_nor_evicted(steps):
             expected = [model.get(key, UNKNOWN) for key in stored]
             assert cache.get_many(list(stored)) == list(map(cache.get, stored)) == expected
             assert cache.size == sum(10 + len(key) + len(value or b"") for key, value in model.items())
-            assert cache.size == cache.recount()
+            assert cache.size == recount_cache(cache)
 
 
 def test_a_large_cache_has_only_small_dictionaries_and_evicts_old_rows():
@@ -202,6 +203,6 @@ def test_idle_maps_have_a_limit_of_their_own(monkeypatch):
     for number in range(1, 300):
         keyspace.databases[0].rows(number)
     keyspace.trim()
-    keyspace.check_tally()
+    check_tally(keyspace)
     assert len(keyspace.databases[0].collections) == 100
     assert keyspace.evicted_bytes == 0, "more memory would not have kept them"

@@ -15,6 +15,7 @@ from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
 from respraft.storage import key_ranges
 from respraft.storage.key_ranges import RUN_ROWS_MIN
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import recount_cache, recount_changes, weigh_read
 
 PREFIX = b"p\xff"
 KEYS = st.sampled_from([b"", b"a"]) | st.binary(max_size=2)
@@ -193,9 +194,9 @@ class RowsMachine(RuleBasedStateMachine):
 
     @invariant()
     def memory_is_counted(self) -> None:
-        assert self.tally.changed_bytes >= self.rows.weigh() == self.rows.recount()
-        dropped = sum(cache.recount() for cache in self.tally.dropped)
-        assert self.tally.read_bytes == self.rows.weigh_read() + dropped
+        assert self.tally.changed_bytes >= self.rows.weigh() == recount_changes(self.rows)
+        dropped = sum(recount_cache(cache) for cache in self.tally.dropped)
+        assert self.tally.read_bytes == weigh_read(self.rows) + dropped
 
 
 class PlacedRowsMachine(RowsMachine):
