@@ -29,12 +29,12 @@ data:
     id = ID
     data_dir = "/data/node"
     [client]
-    listen = "*:7001"
+    listen = "0.0.0.0:7001"
     requirepass_file = "/secrets/client_password"
     [peer]
-    listen = "*:7101"
+    listen = "0.0.0.0:7101"
     [http]
-    listen = "*:7201"
+    listen = "0.0.0.0:7201"
     [cluster]
     id = "kubernetes"
     secret_file = "/secrets/cluster_secret"
@@ -138,9 +138,12 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # A stopping pod serves until services and load balancers have taken it out. This is not in the ConfigMap,
-            # because pods of release 0.3.0 do not start with the key.
+            # A stopping pod serves until services and load balancers have taken it out. The host * adds IPv6.
+            # These are not in the ConfigMap, because pods of release 0.3.0 do not start with them.
             - {name: RESPRAFT_NODE_DRAIN_MS, value: "8000"}
+            - {name: RESPRAFT_CLIENT_LISTEN, value: "*:7001"}
+            - {name: RESPRAFT_PEER_LISTEN, value: "*:7101"}
+            - {name: RESPRAFT_HTTP_LISTEN, value: "*:7201"}
             - {name: RESPRAFT_PEER_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7101"}
             - {name: RESPRAFT_CLIENT_ANNOUNCE, value: "$(POD_NAME).respraft-nodes:7001"}
           ports:

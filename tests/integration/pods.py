@@ -98,7 +98,7 @@ class Pods(Cluster):
 
         home = self.nodes[node_id].directory
         text = re.sub(r"/(?:data|config|secrets|tmp)/", lambda found: f"{home}{found[0]}", text)
-        text = re.sub(r"\*:(\d+)", lambda found: address(node_id, found[1]), text)
+        text = re.sub(r"(?:\*|0\.0\.0\.0):(\d+)", lambda found: address(node_id, found[1]), text)
         text = re.sub(
             r"respraft-(\d)\.respraft-nodes:(\d+)", lambda found: address(int(found[1]) + 1, found[2]), text
         )
