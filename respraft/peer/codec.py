@@ -11,6 +11,7 @@ read.
     2 MESSAGE     one message as a MessagePack array: the tag of its class, then its fields in order
     3 FRAGMENT    number u32 | last u8 | a part of such an array (`fragments.py`)
     4 SNAPSHOT    a message of `snapshot_transfer.py`, on a connection for one snapshot
+    5 BETWEEN_GROUPS  a request or a reply of `group_link.py`
 
 New fields may be added at the end of a message class: a receiver ignores fields that it does not know.
 
@@ -32,9 +33,10 @@ HANDSHAKE: Final = 1
 MESSAGE: Final = 2
 FRAGMENT: Final = 3
 SNAPSHOT: Final = 4
+BETWEEN_GROUPS: Final = 5
 
 GROUP: Final = 0
-"""The only Raft group."""
+"""A node is in one Raft group. Those of a sharded cluster have processes of their own."""
 
 HEADER_BYTES: Final = 13
 

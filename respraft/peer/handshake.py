@@ -43,6 +43,9 @@ has proved the secret or, in a cluster without a secret, one that knows the orig
 acceptor's refusal has a digest too, so that only a node with the secret can tell another node that it was
 removed.
 
+**Groups** of a sharded cluster check only the secret. They introduce themselves as `ANONYMOUS`: without a
+secret, neither has a reason to trust the other yet.
+
 This module does no I/O. Random nonces are passed to the constructors. Invalid bytes from the peer raise
 `PeerProtocolError` and nothing else.
 """
@@ -81,6 +84,10 @@ FOR_MESSAGES: Final = 0
 FOR_SNAPSHOT: Final = 1
 FOR_IDENTIFICATION: Final = 2
 """The connection ends after the handshake (`identify.py`)."""
+FOR_GROUP: Final = 3
+"""The nodes are in different groups of a sharded cluster (`group_link.py`)."""
+
+ANONYMOUS: Final = Introduction("", NOBODY, 0, 0, empty=False)
 
 _PROLOGUE: Final = struct.Struct("<8sI")
 _OUR_PROLOGUE: Final = _PROLOGUE.pack(MAGIC, PROTOCOL_VERSION)
@@ -280,6 +287,8 @@ class Handshake:
     def _secret_text(self, peer: NodeId, digest: bytes, expected: bytes) -> str | None:
         if _agree(digest, expected):
             return None
+        if self.purpose == FOR_GROUP:
+            return f"the cluster secrets of the two groups differ. {_SAME_SECRET}"
         own = self.own.node_id
         if not self._secrets:
             return f"node {peer} has a cluster secret, but node {own} has none. {_SAME_SECRET}. {_STEPS}"
@@ -351,6 +360,9 @@ class Dialing(Handshake):
         expected = self._digest(_ACCEPTOR, self._hello, self._challenge, bytes(welcome.introduction))
         if text := self._secret_text(peer.node_id, welcome.digest, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
+        if self.purpose == FOR_GROUP:
+            self.peer = peer
+            return b""
         if text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)
         if peer.node_id != self._to:
@@ -402,7 +414,7 @@ class Accepting(Handshake):
         if isinstance(message, Hello) and self._claimed is None:
             if (fields := _fields(_FIRST_HELLO, body)) and len(fields[1]) == _FIRST_INTRODUCTION_FIELDS:
                 return self._refuse_first_release(message)
-            if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION):
+            if message.purpose not in (FOR_MESSAGES, FOR_SNAPSHOT, FOR_IDENTIFICATION, FOR_GROUP):
                 raise PeerProtocolError(f"connection with the unknown purpose {message.purpose}")
             _check_address(message.introduction)
             self._hello = body
@@ -430,11 +442,13 @@ class Accepting(Handshake):
         expected = self._digest(_DIALER, self._hello, self._challenge)
         if text := self._secret_text(peer.node_id, given, expected):
             return self._refuse(WRONG_SECRET, text, Refused(WRONG_SECRET))
-        if text := self._cluster_text(peer):
+        if self.purpose == FOR_GROUP:
+            self.own = ANONYMOUS
+        elif text := self._cluster_text(peer):
             return self._refuse_known(WRONG_CLUSTER, text, peer)
-        if text := self._node_text(hello):
+        elif text := self._node_text(hello):
             return self._refuse_known(WRONG_NODE, text, peer)
-        if objection := self._check(peer):
+        elif objection := self._check(peer):
             return self._refuse_known(code_of(objection), objection.text, peer)
         self.peer = peer
         own = msgspec.msgpack.encode(self.own)

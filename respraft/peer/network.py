@@ -29,16 +29,19 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, Generic
 
-from respraft.config import OFF, PeerConfig
+from respraft.config import OFF, ConfigError, PeerConfig, parse_address
 from respraft.config.open_files import shares
 from respraft.net.certificates import Certificates
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import Listener
 from respraft.net.tls import Incoming, Outgoing
 from respraft.peer.codec import Codec
-from respraft.peer.dialer import Backoff, Dialer
+from respraft.peer.dialer import Backoff, Dialer, connect_to_any
 from respraft.peer.failure import Cause, cause_of_refusal
+from respraft.peer.group_link import GroupLink
 from respraft.peer.handshake import (
+    ANONYMOUS,
+    FOR_GROUP,
     FOR_IDENTIFICATION,
     FOR_MESSAGES,
     FOR_SNAPSHOT,
@@ -52,7 +55,8 @@ from respraft.peer.interface import Gatekeeper, Identity, Introduction, M, PeerS
 from respraft.peer.link import ReceivingLink, SendingLink, Traffic
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotNetwork, SnapshotOwner
 from respraft.peer.snapshot_transfer import Offer
-from respraft.raft.message import NodeId
+from respraft.peer.task_link import LinkLost
+from respraft.raft.message import NOBODY, NodeId
 
 _CLOSE_S: Final = 1.0
 """How long `close` waits until written data was sent."""
@@ -126,6 +130,8 @@ class PeerNetwork(Generic[M]):
             if snapshots is not None
             else None
         )
+        self.serve_group: Callable[[GroupLink], None] | None = None
+        """Gets the links that other groups of a sharded cluster have dialled."""
         self._peers: dict[NodeId, _Peer[M]] = {}
         self._unknown_peers: dict[ReceivingLink[M], None] = {}  # Accepted links in their handshake.
         self._unknown_peers_max = shares().strangers
@@ -228,6 +234,25 @@ class PeerNetwork(Generic[M]):
         handshake = self._new_dialing(node_id, FOR_IDENTIFICATION)
         await identify(_split(address), handshake=handshake, config=self._config, tls=self._tls)
 
+    async def dial_group(self, address: str) -> GroupLink:
+        """Return a link to a node of another group, after its handshake. Raises LinkLost."""
+        link = GroupLink(handshake=self._new_dialing(NOBODY, FOR_GROUP), config=self._config)
+        timeout_ms = self._config.handshake_timeout_ms
+        try:
+            await connect_to_any(lambda: link, parse_address(address), self._tls, timeout_ms)
+            while link.peer is None and not link.ended:
+                await link.wait(timeout_ms / 1000)
+        except (OSError, ConfigError) as error:
+            raise LinkLost(str(error) or "no answer") from None
+        finally:
+            if link.peer is None:
+                link.end("the connection has failed")
+        if link.ended:
+            raise LinkLost(
+                f"{link.reason}. Check that peer.tls and [tls] agree" if link.dropped else link.reason
+            )
+        return link
+
     def flush(self) -> None:
         """Send queued messages, with one write per link. Call it once per turn."""
         for peer in self._peers.values():
@@ -285,6 +310,9 @@ class PeerNetwork(Generic[M]):
             )
         if link.purpose == FOR_SNAPSHOT:
             self._serve_snapshot(link)
+            return
+        if link.purpose == FOR_GROUP:
+            self._serve_group(link)
             return
         if link.purpose == FOR_IDENTIFICATION:
             link.finish("the connection was only for identification")
@@ -372,7 +400,7 @@ class PeerNetwork(Generic[M]):
 
     def _new_dialing(self, to: NodeId, purpose: int) -> Dialing:
         return Dialing(
-            own=self._introduction(),
+            own=ANONYMOUS if purpose == FOR_GROUP else self._introduction(),
             to=to,
             check=self._gatekeeper.check,
             nonce=secrets.token_bytes(NONCE_BYTES),
@@ -386,6 +414,14 @@ class PeerNetwork(Generic[M]):
             link.end("this node accepts no snapshots")
         else:
             self._snapshots.serve(link)
+
+    def _serve_group(self, link: ReceivingLink[M]) -> None:
+        if self.serve_group is None or self._closed:
+            link.end("this node serves no other groups")
+        else:
+            group_link = GroupLink(handshake=link.handshake, config=self._config)
+            link.hand_over(group_link)
+            self.serve_group(group_link)
 
     def _new_receiving_link(self) -> ReceivingLink[M]:
         handshake = Accepting(

@@ -25,7 +25,7 @@ from respraft.peer.dialer import connect_to_any
 from respraft.peer.handshake import Handshake
 from respraft.peer.interface import Introduction, Objection
 from respraft.peer.link import Link
-from respraft.peer.snapshot_link import LinkLost, SnapshotLink
+from respraft.peer.snapshot_link import SnapshotLink
 from respraft.peer.snapshot_transfer import (
     Decline,
     Done,
@@ -34,6 +34,7 @@ from respraft.peer.snapshot_transfer import (
     SnapshotReceiver,
     SnapshotSender,
 )
+from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NodeId
 
 SILENCE_S: Final = 30.0

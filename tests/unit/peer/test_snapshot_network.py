@@ -13,7 +13,7 @@ from respraft.peer import snapshot_network
 from respraft.peer.codec import MESSAGE, SNAPSHOT, encode_frame
 from respraft.peer.handshake import FOR_SNAPSHOT, Dialing
 from respraft.peer.network import PeerNetwork
-from respraft.peer.snapshot_link import LinkLost, SnapshotLink
+from respraft.peer.snapshot_link import SnapshotLink
 from respraft.peer.snapshot_network import SnapshotFailed, SnapshotTarget
 from respraft.peer.snapshot_transfer import (
     CODEC,
@@ -24,6 +24,7 @@ from respraft.peer.snapshot_transfer import (
     Offer,
     SnapshotMessage,
 )
+from respraft.peer.task_link import LinkLost
 from respraft.raft.message import NodeId
 from tests.unit.peer.support import (
     PATIENCE_S,
