@@ -340,6 +340,22 @@ groups:
             raise the memory limit or lower node.memory_bytes. hard_links: backups and snapshots can fail, so move the
             data directory to ext4 or XFS.
 
+      - alert: RespraftGroupSilent
+        expr: >-
+          min by (job, namespace, group) ((respraft_shard_ready_nodes and respraft_shard_own == 0) and respraft_shard_slots > 0) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} gets no answer from group {{ $labels.group }}"
+          description: The slots of that group may be unavailable. `respraft shard status` says what is wrong.
+
+      - alert: RespraftMessagesDropped
+        expr: increase(respraft_shard_dropped_messages_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not relay messages of PUBLISH to another group"
+          description: A group is down, or slower than the publishers. SPUBLISH stays in one group.
+
       - alert: RespraftCertificateExpires
         expr: respraft_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}

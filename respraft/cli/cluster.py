@@ -11,6 +11,8 @@ Files in DIR/node-i/:
     respraft.pid    the id of the running process
     respraft.log    the log of the node
 
+With --groups, they are in DIR/group-g/node-i/, and the launcher runs `shard create` when the nodes are ready.
+
 DIR/cluster_secret contains `cluster.secret`. The launcher creates it at the first start.
 
 Each node runs in a session of its own. So Ctrl-C reaches only the launcher, which then stops the nodes. If
@@ -36,10 +38,13 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from respraft.cli.output import plural
+from respraft.cli.output import Failed, plural
 from respraft.config import SECTIONS, Config, ConfigError, loader
 from respraft.config.environment import VARIABLES
+from respraft.config.groups import port_offset
 from respraft.config.memory import default_bytes, host_bytes
+from respraft.config.schema import GROUPS_MAX
+from respraft.net.client import Server, ServerFailed, ServerRefused
 
 NODES_MAX: Final = 7
 PEER_PORT_OFFSET: Final = 100
@@ -62,6 +67,7 @@ _LOG_END_LINES: Final = 10
 _LOG_END_BYTES: Final = 4096
 _READ_BYTES: Final = 1 << 16
 _PORT_MAX: Final = 65535
+_PID: Final = "respraft.pid"
 
 SERVER_COMMAND: Final = (sys.executable, "-m", "respraft", "server", "--config")
 
@@ -73,11 +79,15 @@ class Plan:
     nodes: int
     port: int  # Client port of node 1.
     directory: Path
+    groups: int = 0  # 0: the cluster is not sharded.
+    group: int = 0  # Not 0: this is the part of that group.
 
     def __post_init__(self) -> None:
         if not 1 <= self.nodes <= NODES_MAX:
             raise ConfigError(f"--nodes is {self.nodes}; it must be between 1 and {NODES_MAX}")
-        port_max = _PORT_MAX - HTTP_PORT_OFFSET - self.nodes + 1
+        if not 0 <= self.groups <= GROUPS_MAX:
+            raise ConfigError(f"--groups is {self.groups}; it must be between 1 and {GROUPS_MAX}")
+        port_max = _PORT_MAX - HTTP_PORT_OFFSET - self.nodes + 1 - port_offset(self.groups or 1)
         if not 1 <= self.port <= port_max:
             raise ConfigError(
                 f"--port is {self.port}; it must be between 1 and {port_max}, because node i also uses "
@@ -86,7 +96,11 @@ class Plan:
 
     def home(self, node_id: int) -> Path:
         """Return the directory of one node."""
-        return self.directory / f"node-{node_id}"
+        return self.directory / self.name(node_id)
+
+    def name(self, node_id: int) -> str:
+        """Return how the terminal names a node."""
+        return f"group-{self.group}/node-{node_id}" if self.group else f"node-{node_id}"
 
     @property
     def secret_path(self) -> Path:
@@ -95,12 +109,20 @@ class Plan:
 
     def ports(self, node_id: int) -> dict[str, int]:
         """Return the ports of one node, by section of the configuration."""
-        client = self.port + node_id - 1
+        client = self.port + port_offset(self.group or 1) + node_id - 1
         return {"client": client, "peer": client + PEER_PORT_OFFSET, "http": client + HTTP_PORT_OFFSET}
 
     def node_ids(self) -> range:
         """Return the ids of all nodes."""
         return range(1, self.nodes + 1)
+
+    def parts(self) -> "list[Plan]":
+        """Return a plan for each group."""
+        return [dataclasses.replace(self, group=group + 1) for group in range(self.groups)] or [self]
+
+    def all_nodes(self) -> "list[tuple[Plan, int]]":
+        """Return the plan of each node's group, and its id."""
+        return [(part, node_id) for part in self.parts() for node_id in self.node_ids()]
 
 
 def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
@@ -115,9 +137,10 @@ def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
             another cluster. Nothing was started.
     """
     _refuse_if_running(plan)
+    _refuse_other_groups(plan)
     _refuse_taken_ports(plan)
     _write_secret(plan.secret_path)
-    configs = [_write_config(plan, node_id) for node_id in plan.node_ids()]
+    configs = [_write_config(part, node_id) for part, node_id in plan.all_nodes()]
     cluster = _Cluster(plan)
     cluster.catch_signals()
     try:
@@ -135,10 +158,11 @@ def config_text(plan: Plan, node_id: int) -> str:
         f'client = "{HOST}:{plan.ports(each)["client"]}" }}'
         for each in plan.node_ids()
     )
+    cluster_id = f"{CLUSTER_ID}-{plan.group}" if plan.group else CLUSTER_ID
     given = {
         "node": f"id = {node_id}\ndata_dir = {json.dumps(str(plan.home(node_id).resolve()))}\n"
-        f"memory_bytes = {default_bytes(host_bytes(), plan.nodes)}  # The nodes share this host.",
-        "cluster": f'id = "{CLUSTER_ID}"\nsecret_file = {json.dumps(str(plan.secret_path))}\n'
+        f"memory_bytes = {default_bytes(host_bytes(), len(plan.all_nodes()))}  # The nodes share this host.",
+        "cluster": f'id = "{cluster_id}"\nsecret_file = {json.dumps(str(plan.secret_path))}\n'
         f"members = [\n{members},\n]",
     }
     for section, port in plan.ports(node_id).items():
@@ -149,17 +173,17 @@ def config_text(plan: Plan, node_id: int) -> str:
         text += f"\n[{section}]\n"
         text += given[section] + "\n" if section in given else ""
         for each in dataclasses.fields(table):
-            if isinstance(each.default, int) and each.name not in ("id", "memory_bytes"):
+            if isinstance(each.default, int) and each.name not in ("id", "memory_bytes", "group", "per_host"):
                 text += f"# {each.name} = {json.dumps(each.default)}\n"
     return text
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Node:
     """The process of one node, and how much of its log was shown."""
 
+    plan: Plan
     node_id: int
-    home: Path
     process: subprocess.Popen[bytes]
     log_offset: int
     reported: bool = False  # The terminal shows that the process has ended.
@@ -167,7 +191,11 @@ class _Node:
 
     @property
     def name(self) -> str:
-        return f"node-{self.node_id}"
+        return self.plan.name(self.node_id)
+
+    @property
+    def home(self) -> Path:
+        return self.plan.home(self.node_id)
 
 
 class _Cluster:
@@ -189,8 +217,8 @@ class _Cluster:
 
     def start(self, configs: Sequence[Path], command: Sequence[str]) -> None:
         """Start all nodes, without waiting for them."""
-        _say(f"respraft: starting {plural(self._plan.nodes, 'node')} in {self._plan.directory}")
-        for node_id, path in zip(self._plan.node_ids(), configs, strict=True):
+        _say(f"respraft: starting {plural(len(configs), 'node')} in {self._plan.directory}")
+        for (part, node_id), path in zip(self._plan.all_nodes(), configs, strict=True):
             log_path = path.with_name("respraft.log")
             if log_path.exists() and log_path.stat().st_size > LOG_BYTES_MAX:
                 log_path.replace(path.with_name("respraft.log.1"))
@@ -204,30 +232,32 @@ class _Cluster:
                     start_new_session=True,
                     env={name: value for name, value in os.environ.items() if name not in VARIABLES},
                 )
-            path.with_name("respraft.pid").write_text(f"{process.pid}\n", encoding="ascii")
-            self._nodes.append(_Node(node_id, path.parent, process, offset))
+            path.with_name(_PID).write_text(f"{process.pid}\n", encoding="ascii")
+            self._nodes.append(_Node(part, node_id, process, offset))
 
     def watch(self) -> None:
         """Show the logs, and report nodes that end, until all nodes have ended or a signal arrives."""
-        waiting = {node.node_id for node in self._nodes}
-        give_up_at = time.monotonic() + READY_SECONDS_MAX
+        waiting = set(self._nodes)
+        give_up_at = time.monotonic() + READY_SECONDS_MAX + len(self._plan.parts()) - 1
         ask_at = 0.0
         while not self.asked_to_stop:
             self._show_logs()
             self._report_ends()
-            running = {node.node_id for node in self._nodes if not node.reported}
+            running = {node for node in self._nodes if not node.reported}
             if not running:
                 _say("respraft: all nodes have ended")
                 return
             now = time.monotonic()
             if waiting and now >= ask_at:
                 ask_at = now + _READY_POLL_SECONDS
-                ready = {node_id for node_id in waiting & running if _is_ready(self._plan, node_id)}
+                ready = {node for node in waiting & running if _is_ready(node.plan, node.node_id)}
                 late = (waiting & running) - ready
                 waiting = late if now < give_up_at else set()
                 if not waiting:
+                    serving = [node for node in self._nodes if node in running - late]
+                    failure = _shard(self._plan, serving) if self._plan.groups else ""
                     self._show_logs()
-                    _say(_welcome(self._plan, running - late, late))
+                    _say(failure or _welcome(self._plan, serving, late))
             time.sleep(_POLL_SECONDS)
 
     def stop(self) -> None:
@@ -263,7 +293,7 @@ class _Cluster:
             if status is None or node.reported:
                 continue
             node.reported = True
-            (node.home / "respraft.pid").unlink(missing_ok=True)
+            (node.home / _PID).unlink(missing_ok=True)
             if not stopping or status != 0:
                 _say(_end_report(node, status))
 
@@ -271,7 +301,9 @@ class _Cluster:
 def _refuse_if_running(plan: Plan) -> None:
     """Raise ConfigError if nodes of an earlier start are running. Remove pid files of ended processes."""
     running: list[int] = []
-    for pid_path in sorted(plan.directory.glob("node-*/respraft.pid")):
+    for pid_path in sorted(
+        [*plan.directory.glob(f"node-*/{_PID}"), *plan.directory.glob(f"group-*/node-*/{_PID}")]
+    ):
         text = pid_path.read_text(encoding="ascii", errors="replace").strip()
         if text.isdigit() and _is_server(int(text), pid_path.with_name("respraft.toml")):
             running.append(int(text))
@@ -299,9 +331,36 @@ def _is_server(pid: int, config_path: Path) -> bool:
     return os.fsencode(config_path.resolve()) in arguments
 
 
+def _refuse_other_groups(plan: Plan) -> None:
+    found = len(list(plan.directory.glob("group-*/node-1")))
+    if found != plan.groups and (found or plan.home(1).exists()):
+        option = f"--groups {found}" if found else "no --groups"
+        raise ConfigError(
+            f"the cluster in {plan.directory} was started with {option}. Do the same now, or choose another "
+            "--dir for a new cluster"
+        )
+
+
+def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
+    """Form the sharded cluster, unless it exists. Return why that has failed, or ""."""
+    from respraft.cli.shard import create, describe
+
+    ports = {node.plan.group: node.plan.ports(node.node_id)["client"] for node in ready}
+    servers = [Server(host=HOST, port=port) for port in ports.values()]
+    try:
+        if len(servers) == plan.groups and any(describe(server).map is None for server in servers):
+            create(servers)
+    except ServerRefused:
+        return ""  # Somebody has set a password since.
+    except (Failed, ServerFailed) as error:
+        addresses = " ".join(server.address for server in servers)
+        return f"respraft: the groups run, but {error}. Continue with: respraft shard create {addresses}"
+    return ""
+
+
 def _refuse_taken_ports(plan: Plan) -> None:
-    for node_id in plan.node_ids():
-        for section, port in plan.ports(node_id).items():
+    for part, node_id in plan.all_nodes():
+        for section, port in part.ports(node_id).items():
             with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
                 # As in the server. Otherwise closed connections of an earlier run would block the port.
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -364,19 +423,19 @@ def _is_ready(plan: Plan, node_id: int) -> bool:
         connection.close()
 
 
-def _welcome(plan: Plan, ready: set[int], late: set[int]) -> str:
+def _welcome(plan: Plan, ready: Sequence[_Node], late: set[_Node]) -> str:
     lines = [""]
     if late:
-        names = ", ".join(f"node-{node_id}" for node_id in sorted(late))
+        names = ", ".join(sorted(node.name for node in late))
         lines.append(f"Not ready after {READY_SECONDS_MAX:.0f} s: {names}. See the log above.")
     if ready:
-        first, last = plan.ports(min(ready)), plan.ports(max(ready))
-        all_ready = len(ready) == plan.nodes
+        first, last = [node.plan.ports(node.node_id) for node in (ready[0], ready[-1])]
+        count, cli = len(plan.all_nodes()), "redis-cli -c" if plan.groups else "redis-cli"
         lines += [
-            "Ready. Try:" if all_ready else f"{len(ready)} of {plan.nodes} nodes are ready. Try:",
+            "Ready. Try:" if len(ready) == count else f"{len(ready)} of {count} nodes are ready. Try:",
             "",
-            f"  redis-cli -p {first['client']} set hello world",
-            f"  redis-cli -p {last['client']} get hello",
+            f"  {cli} -p {first['client']} set hello world",
+            f"  {cli} -p {last['client']} get hello",
             f"  http://{HOST}:{first['http']}/ in a browser, which shows the cluster",
             "",
         ]

@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import re
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -24,6 +25,7 @@ from respraft.net.client import (
     client_context,
     fields_of,
     server_at,
+    text_of,
 )
 from respraft.net.url import PORT_MAX, Url, is_ip_address, parse_urls
 
@@ -135,6 +137,25 @@ def reach_for_all_databases(servers: Sequence[Server]) -> Server:
             "copies all databases, and each keeps its number"
         )
     return server
+
+
+def group_of(connection: Connection) -> int:
+    """Return the group of a node of a sharded cluster. 0: it is none, or does not tell."""
+    found = re.search(r"^cluster_group:(\d+)", text_of(connection.ask(["INFO", "cluster"])), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+def refuse_sharded(server: Server, remedy: str) -> None:
+    """Raise ConfigError for a node of a sharded cluster."""
+    with Connection(server) as connection:
+        if group_of(connection):
+            raise ConfigError(f"{server.address} is in a sharded cluster, where this cannot work. {remedy}")
+
+
+def warn_of_other_groups(connection: Connection) -> None:
+    """Say that a command sees only one group, if the cluster is sharded."""
+    if group := group_of(connection):
+        warn(f"the cluster is sharded, and this is only group {group}. Repeat this for each other group")
 
 
 def raft_status(connection: Connection) -> dict[str, Any]:

@@ -198,6 +198,14 @@ def _add_scratch(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _warn_of_other_groups(server: "Server") -> None:
+    from respraft.cli.connect import warn_of_other_groups
+    from respraft.net.client import Connection
+
+    with Connection(server) as connection:
+        warn_of_other_groups(connection)
+
+
 def _backup(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import pack
     from respraft.backup.download import opened
@@ -209,6 +217,7 @@ def _backup(arguments: argparse.Namespace) -> None:
         raise ConfigError(f"--speed is {arguments.speed}; it must be 0 or higher")
     with _new_file(arguments.file) as file:
         server = reach_for_all_databases(servers)
+        _warn_of_other_groups(server)
         with (
             opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
             shown(f"Saving {server.address}", snapshot.manifest.size) as advance,
@@ -290,6 +299,8 @@ def _export(arguments: argparse.Namespace) -> None:
     servers = [] if backup else _servers_before_file(arguments)
     with _new_file(arguments.file) as file:
         source = backup or reach_for_all_databases(servers)
+        if not isinstance(source, Path):
+            _warn_of_other_groups(source)
         exported = _write_rdb(source, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
     tell = warn if arguments.file == STANDARD_STREAM else say
     tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")

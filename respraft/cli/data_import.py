@@ -15,7 +15,7 @@ from typing import BinaryIO, Final
 
 from msgspec import structs
 
-from respraft.cli.connect import reach_for_all_databases, servers_of, sources_of
+from respraft.cli.connect import reach_for_all_databases, refuse_sharded, servers_of, sources_of
 from respraft.cli.connection_options import names_server
 from respraft.cli.data_verify import Export, Snapshots, verify
 from respraft.cli.output import plural, say, warn
@@ -103,6 +103,7 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], Server]:
     if {each.address for each in sources} & {each.address for each in servers}:
         raise ConfigError("the source and the cluster have the same address. Name a node after the source")
     server = reach_for_all_databases(servers)
+    refuse_sharded(server, "Copy the keys with DUMP and RESTORE, through a client in Cluster mode")
     if not names_server(arguments):  # Redis has the same default address, and its keys would be replaced.
         with Connection(server) as connection:
             connection.raft_status()

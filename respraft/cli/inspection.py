@@ -116,11 +116,12 @@ def _bigkeys(arguments: argparse.Namespace) -> int:
     from rich.console import Console
 
     from respraft.cli.bigkeys import Survey, document_of, tables
-    from respraft.cli.connect import first_answer, servers_of
+    from respraft.cli.connect import first_answer, servers_of, warn_of_other_groups
     from respraft.cli.progress import counted
     from respraft.net.client import Connection
 
     with first_answer(servers_of(arguments), Connection) as connection:
+        warn_of_other_groups(connection)
         survey = Survey(connection)
         stopped = False
         with counted(f"Reading the keys of {connection.server.address}", survey.total) as advance:
@@ -142,7 +143,7 @@ def _bench(arguments: argparse.Namespace) -> int:
     from rich.console import Console
 
     from respraft.cli.bench import cleaned, document_of, measure, spare_others, table_of, workloads
-    from respraft.cli.connect import reach, servers_of
+    from respraft.cli.connect import reach, refuse_sharded, servers_of
     from respraft.cli.progress import status
 
     if not 0 < arguments.seconds <= SECONDS_MAX:
@@ -152,6 +153,7 @@ def _bench(arguments: argparse.Namespace) -> int:
     if not arguments.prefix:
         raise ConfigError("--prefix is empty. Without a prefix, the command could remove your own keys")
     server = reach(servers_of(arguments))
+    refuse_sharded(server, "Use `redis-benchmark --cluster`")
     if arguments.prefix != PREFIX:
         spare_others(server, arguments.prefix)
     measured = []

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Final
 
 from respraft import version as build
-from respraft.cli import data, inspection, member_options, settings
+from respraft.cli import data, inspection, member_options, settings, shard_options
 from respraft.cli.output import printing
 from respraft.cli.parser import Parser
 from respraft.config import Config, ConfigError, parse_address
@@ -108,6 +108,14 @@ def make_parser() -> argparse.ArgumentParser:
         "--nodes", type=int, default=DEFAULT_NODES, metavar="N", help="1 to 7 (default: %(default)s)"
     )
     cluster.add_argument(
+        "--groups",
+        type=int,
+        default=0,
+        metavar="N",
+        help="run a sharded cluster of so many Raft groups, each with --nodes nodes. The ports of group g "
+        "are 10*(g-1) higher, and its files are in DIR/group-g",
+    )
+    cluster.add_argument(
         "--port", type=int, default=DEFAULT_PORT, help="client port of node 1 (default: %(default)s)"
     )
     cluster.add_argument(
@@ -120,6 +128,7 @@ def make_parser() -> argparse.ArgumentParser:
     _add_rescue_parsers(commands)
     inspection.add_parsers(commands)
     member_options.add_parsers(commands)
+    shard_options.add_parsers(commands)
     data.add_parsers(commands)
     completion = commands.add_parser(
         "completion",
@@ -317,7 +326,11 @@ def _check(config: Config, of_certificates: list[str]) -> int:
 def _cluster(arguments: argparse.Namespace) -> int:
     from respraft.cli.cluster import Plan, run
 
-    return run(Plan(nodes=arguments.nodes, port=arguments.port, directory=arguments.directory))
+    return run(
+        Plan(
+            nodes=arguments.nodes, port=arguments.port, directory=arguments.directory, groups=arguments.groups
+        )
+    )
 
 
 def _warnings(config: Config) -> list[str]:

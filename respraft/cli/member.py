@@ -12,10 +12,9 @@ from typing import Any, Final
 
 from respraft.cli.connect import first_answer, raft_status, servers_of
 from respraft.cli.member_stop import can_stop
-from respraft.cli.output import Failed, print_json, say, warn
+from respraft.cli.output import Failed, print_json, print_table, say, warn
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
-from respraft.logs import printable
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, fields_of, server_at, text_of
 from respraft.net.url import parse_urls
 
@@ -138,13 +137,13 @@ def _list(status: dict[str, Any], *, as_json: bool) -> None:
         known = {name: status[name] for name in ("node_id", "leader_id", "term")}
         print_json({"cluster_id": text_of(status["cluster_id"]), **known, "members": [*map(asdict, members)]})
         return
-    rows = [["id", "role", "client", "peer", "connected", "becoming" * any(m.becoming for m in members)]]
-    for each in members:
-        cells = (str(each.id), each.role, each.client, each.peer, "yes" if each.connected else "no")
-        rows.append([printable(cell) or "-" for cell in cells] + [printable(each.becoming or "")])
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:  # A table of rich would cut long host names.
-        print("  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+    header = ["id", "role", "client", "peer", "connected", "becoming"]
+    rows = [
+        [str(m.id), m.role, m.client, m.peer, "yes" if m.connected else "no", m.becoming or ""]
+        for m in members
+    ]
+    columns = len(header) - all(not each.becoming for each in members)
+    print_table(header[:columns], [row[:columns] for row in rows])
     if status["leader_id"] is None:
         warn(f"node {status['node_id']} knows no leader, so this list may be old. See `respraft status`")
 

@@ -11,7 +11,7 @@ import io
 import json
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -59,6 +59,14 @@ def say(line: str) -> None:
 def warn(line: str) -> None:
     """Print a warning or an error on stderr."""
     print(f"respraft: {printable(line)}", file=sys.stderr)
+
+
+def print_table(header: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
+    """Print columns, with a dash for an empty cell. A table of rich would cut long host names."""
+    lines = [header, *[[printable(cell) or "-" for cell in row] for row in rows]]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        print("  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip())
 
 
 def print_json(document: Mapping[str, object]) -> None:

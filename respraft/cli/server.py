@@ -334,6 +334,8 @@ async def _start(
     undo.enter_context(supervision.watched(record, config, client_hosts))
     node.start()
     found_if_new(node)
+    server.groups.start()
+    undo.callback(server.groups.close)
     if server.consistency_check is not None:
         comparing = asyncio.create_task(server.consistency_check.run())
         undo.callback(server.consistency_check.close)

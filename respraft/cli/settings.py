@@ -38,6 +38,7 @@ _COMMON: Final = {
         "the first members of a cluster, with their addresses for clients",
     ),
     "node.id": ("ID", "which of these members this node is"),
+    "node.group": ("N", "run a node of group N of a sharded cluster, with ports 10*(N-1) higher"),
     "cluster.secret_file": ("FILE", "the secret that nodes on different hosts need"),
 }
 """The keys that `--help` explains."""

@@ -1,24 +1,18 @@
 """Hash slots of Redis Cluster: CLUSTER KEYSLOT, COUNTKEYSINSLOT and GETKEYSINSLOT."""
 
-from binascii import crc_hqx
+from collections.abc import Iterator
 from functools import partial
-from typing import Final
+from itertools import islice
 
 from respraft.engine.catalog.definition import STALE, Args, Kind, command
 from respraft.engine.context import Context
 from respraft.engine.long.sliced_reads import read_keys
 from respraft.engine.parsing.arguments import parse_from
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.keyspace.rows import Rows
+from respraft.keyspace.shard_map import SLOTS
+from respraft.keyspace.slots import slot_of, slot_prefix
 from respraft.resp.errors import ReplyError
-
-SLOTS: Final = 16_384
-
-
-def slot_of(key: bytes) -> int:
-    """Return the slot of a key. If it has a hash tag, only the tag counts."""
-    _, brace, rest = key.partition(b"{")
-    tag, closing, _ = rest.partition(b"}")
-    return crc_hqx(tag if brace and closing and tag else key, 0) % SLOTS
 
 
 @command("CLUSTER|KEYSLOT", arity=3, flags=STALE, kind=Kind.READ)
@@ -29,16 +23,27 @@ def keyslot(_ctx: Context, args: Args) -> int:
 
 @command("CLUSTER|COUNTKEYSINSLOT", arity=3, flags=STALE, kind=Kind.READ, differs=True)
 def countkeysinslot(ctx: Context, args: Args) -> int:
-    """Count the keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
+    """Count the keys of a slot. Without sharding, this scans all keys, and may miss new ones."""
     slot = _parse_slot(args[2])
+    if ctx.data.slot_index is not None:
+        return sum(1 for _ in _indexed(ctx, ctx.data.slot_index, slot, held=False))
     return sum(read_keys(ctx, args, lambda keys: [len(_in_slot(slot, keys))]))
 
 
 @command("CLUSTER|GETKEYSINSLOT", arity=4, flags=STALE, kind=Kind.READ, differs=True)
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
-    """Find keys of a slot by a scan of all keys, which may miss keys created meanwhile."""
+    """Find keys of a slot. Without sharding, this scans all keys, and may miss new ones."""
     slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
+    if ctx.data.slot_index is not None:
+        return list(islice(_indexed(ctx, ctx.data.slot_index, slot, held=True), most))
     return read_keys(ctx, args, partial(_in_slot, slot), most)
+
+
+def _indexed(ctx: Context, index: Rows, slot: int, *, held: bool) -> Iterator[bytes]:
+    prefix = slot_prefix(slot)
+    for row in index.keys(prefix, slot_prefix(slot + 1), held=held):
+        ctx.budget.spend(1)
+        yield row[len(prefix) :]
 
 
 def _parse_slot(text: bytes) -> int:

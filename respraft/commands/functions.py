@@ -235,8 +235,7 @@ def _call(ctx: CallingContext, args: Args, *, must_read: bool) -> Reply:
     except ReplyError:
         raise ReplyError("ERR", "Bad number of keys provided") from None
     library, function, flags = decode_function(stored)
-    reads = "no-writes" in flags
-    if must_read and not reads:
+    if must_read and "no-writes" not in flags:
         raise may_write_error()
     scripting = ctx.executor.scripting
     found = _find(ctx.keyspace.libraries, library)
@@ -244,7 +243,7 @@ def _call(ctx: CallingContext, args: Args, *, must_read: bool) -> Reply:
         scripting.report_unloadable(library, _DAMAGED)
         raise not_loadable(library)
     ctx.budget.touch(len(found.code), briefly=True)
-    return scripting.run_function(args, library, found.code, function, read_only=reads)
+    return scripting.run_function(args, library, found.code, function, flags)
 
 
 def _load(ctx: CallingContext, code: bytes, *, replace: bool) -> bytes:

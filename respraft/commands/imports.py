@@ -9,7 +9,17 @@ RAFT.IMPORT END 8388608                           ->  OK
 from collections.abc import Callable
 from typing import Any, Final
 
-from respraft.engine.catalog.definition import ADMIN, CALLS, LOADING, NO_SCRIPT, STALE, Args, Function, Kind
+from respraft.engine.catalog.definition import (
+    ADMIN,
+    CALLS,
+    LOADING,
+    NO_SCRIPT,
+    STALE,
+    WRAPS,
+    Args,
+    Function,
+    Kind,
+)
 from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.charges import charged_help
 from respraft.engine.context import Context
@@ -66,7 +76,9 @@ def renew(ctx: Context, args: Args) -> SimpleString:
     return OK
 
 
-@_subcommand("RUN", -4, _ID, argument("command"), argument("arg", optional=True, multiple=True), flags=CALLS)
+@_subcommand(
+    "RUN", -4, _ID, argument("command"), argument("arg", optional=True, multiple=True), flags=CALLS | WRAPS
+)
 def run(ctx: CallingContext, args: Args) -> Reply:
     """Run a command for which nothing expires. The keys that it writes stay until the import ends."""
     _running(ctx, args[2])

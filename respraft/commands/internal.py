@@ -10,6 +10,7 @@
 import re
 from typing import Final, NamedTuple
 
+from respraft.commands.shards import may_share, note_shared
 from respraft.compat import Compat
 from respraft.engine.acl.rules import changed, load_user, stored_form, unreadable_error
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
@@ -83,6 +84,7 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
     The server has checked the values. So other commands must not call this one. The state keeps known names
     and integers only, and these can always be loaded.
     """
+    may_share(ctx)
     for arg, value in zip(args[2::2], args[3::2], strict=True):
         name = quoted(arg)
         is_known = name in DEFAULTS and has_setting(name, ctx.compat)
@@ -90,6 +92,7 @@ def config_set(ctx: Context, args: Args) -> SimpleString:
             raise refused(name, "there is no such replicated setting")
         ctx.data.settings.change(name, parse_int64(value))
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
+    note_shared(ctx)
     return OK
 
 
@@ -102,6 +105,7 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
 
     The rules of an unreadable user are added to those that are certain. That repairs it.
     """
+    may_share(ctx)
     name, base, rules = args[2], args[3], args[4:]
     texts = ctx.keyspace.users
     stored = texts.get(name)
@@ -113,23 +117,27 @@ def set_user(ctx: Context, args: Args) -> SimpleString:
     user = changed(user, rules, known_only=False)
     texts.put(name, stored_form(user) if ctx.compat.acl_normal_form else user.text(), ctx.revision)
     ctx.notify(USERS_CHANGED, "setuser", name)
+    note_shared(ctx)
     return OK
 
 
 @command("ACL|DELUSER", arity=-3, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def delete_users(ctx: Context, args: Args) -> int:
     """Delete users; return how many there were."""
+    may_share(ctx)
     texts = ctx.keyspace.users
     found = [name for name in dict.fromkeys(args[2:]) if name in texts]
     for name in found:
         texts.delete(name)
         ctx.notify(USERS_CHANGED, "deluser", name)
+    note_shared(ctx)
     return len(found)
 
 
 @command("ACL|LOAD", arity=-2, kind=Kind.WRITE, flags=NO_SCRIPT | INTERNAL)
 def load_users(ctx: Context, args: Args) -> SimpleString:
     """Replace all users: ACL LOAD [name rules ...]."""
+    may_share(ctx)
     texts = ctx.keyspace.users
     users = list(zip(args[2::2], args[3::2], strict=True))
     for name, rules in users if ctx.compat.acl_normal_form else ():
@@ -141,6 +149,7 @@ def load_users(ctx: Context, args: Args) -> SimpleString:
     for name, rules in users:
         texts.put(name, rules, ctx.revision)
     ctx.notify(USERS_CHANGED, "load", b"")
+    note_shared(ctx)
     return OK
 
 

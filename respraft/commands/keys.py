@@ -26,6 +26,7 @@ from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_k
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.glob import compile_filter, compile_glob
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.slot_check import not_in_cluster
 from respraft.keyspace.cursors import short_page
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import DATABASES
@@ -256,6 +257,8 @@ def _parse_copy_options(ctx: Context, args: list[bytes]) -> tuple[int, bool]:
         else:
             raise syntax_error()
         at += 1
+    if database and ctx.keyspace.slots is not None:
+        raise not_in_cluster("Copying to another database")
     return database, replaces
 
 

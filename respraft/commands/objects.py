@@ -28,6 +28,7 @@ from respraft.engine.effects import (
 )
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int32, parse_int64
+from respraft.engine.slot_check import not_in_cluster
 from respraft.keyspace.record import (
     DATABASES,
     NO_EXPIRE_TIME,
@@ -112,6 +113,8 @@ def usage(ctx: Context, args: Args) -> int | None:
 @command("MOVE", arity=3, flags=WRITE | FAST, keys=FIRST)
 def move(ctx: Context, args: Args) -> int:
     """Move a key to another database, unless it has a key of that name."""
+    if ctx.keyspace.slots is not None:
+        raise not_in_cluster("MOVE")
     key, database = args[1], parse_database(args[2])
     if database == ctx.database:
         raise ReplyError("ERR", "source and destination objects are the same")
@@ -127,6 +130,8 @@ def move(ctx: Context, args: Args) -> int:
 @command("SWAPDB", arity=3, flags=WRITE | FAST)
 def swapdb(ctx: Context, args: Args) -> SimpleString:
     """Exchange two databases."""
+    if ctx.keyspace.slots is not None:
+        raise not_in_cluster("SWAPDB")
     numbers = []
     for arg, place in zip(args[1:], ("first", "second"), strict=True):
         try:

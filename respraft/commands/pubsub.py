@@ -2,14 +2,15 @@
 
 from respraft.engine.catalog.definition import FAST, FIRST, LOADING, PUBSUB, STALE, Args, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.effects import MESSAGE, SHARD_MESSAGE
+from respraft.engine.effects import FOR_ALL_GROUPS, MESSAGE, SHARD_MESSAGE
 from respraft.resp.local_count import LocalCount
 
 
 @command("PUBLISH", arity=3, flags=PUBSUB | LOADING | STALE | FAST, kind=Kind.WRITE, differs=True)
 def publish(ctx: Context, args: Args) -> int:
     """Send a message through the log to the subscribers of all nodes. In a script it returns 0."""
-    return LocalCount(ctx.publish(MESSAGE, args[1], args[2]))
+    kind = MESSAGE if ctx.keyspace.slots is None else MESSAGE | FOR_ALL_GROUPS
+    return LocalCount(ctx.publish(kind, args[1], args[2]))
 
 
 @command(

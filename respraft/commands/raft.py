@@ -19,7 +19,18 @@ that remembers the highest token refuses every older holder.
 """
 
 from respraft.costs import ONCE_STEPS
-from respraft.engine.catalog.definition import CALLS, DENY_OOM, FAST, FIRST, NO_SCRIPT, READONLY, WRITE, Args
+from respraft.engine.catalog.definition import (
+    CALLS,
+    DENY_OOM,
+    FAST,
+    FIRST,
+    MOVABLE_KEYS,
+    NO_SCRIPT,
+    READONLY,
+    WRAPS,
+    WRITE,
+    Args,
+)
 from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.context import Context
 from respraft.engine.executor import CallingContext
@@ -40,12 +51,12 @@ from respraft.resp.replies import Reply
         argument("arg", optional=True, multiple=True),
     ],
     arity=-4,
-    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
+    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS | WRAPS | MOVABLE_KEYS,
 )
 def once(ctx: CallingContext, args: Args) -> Reply:
     """Run a command once; the same request gets the first reply again."""
     ctx.budget.spend(ONCE_STEPS, as_steps=True)
-    return run_once(ctx.keyspace.executed, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
+    return run_once(ctx.executor, args, ctx.revision, lambda: ctx.executor.call_wrapped(args[3:]))
 
 
 @own_command(
@@ -71,7 +82,7 @@ def revision(ctx: Context, args: Args) -> int:
         argument("arg", optional=True, multiple=True),
     ],
     arity=-4,
-    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS,
+    flags=WRITE | DENY_OOM | NO_SCRIPT | CALLS | WRAPS,
     keys=FIRST,
 )
 def if_(ctx: CallingContext, args: Args) -> Reply:

@@ -21,6 +21,7 @@ from respraft.commands import (
     pubsub,
     raft,
     sets,
+    shards,
     sort,
     sorted_set_algebra,
     sorted_set_ranges,
@@ -72,7 +73,9 @@ KEYSPACE_COMMANDS: Final = defined_in(
 )
 """The commands that work on the keyspace. A new module of commands is added here."""
 
-KEYSPACE: Final = CommandTable((*KEYSPACE_COMMANDS, *defined_in(internal)), home=f"{__name__}:KEYSPACE")
+KEYSPACE: Final = CommandTable(
+    (*KEYSPACE_COMMANDS, *defined_in(internal, shards)), home=f"{__name__}:KEYSPACE"
+)
 """All commands that the keyspace runs. `server/commands/` has the table of what clients may send."""
 
 lookup: Final = KEYSPACE.lookup

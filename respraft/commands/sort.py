@@ -1,5 +1,6 @@
 """SORT: orders the elements of a list, a set or a sorted set, by their value or by other keys."""
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import chain, islice
@@ -16,11 +17,14 @@ from respraft.keyspace.lists import List
 from respraft.keyspace.packed_scores import SCORE_BYTES
 from respraft.keyspace.record import HASH, LIST, SET, SORTED_SET, STRING, VALUE_AT
 from respraft.keyspace.sets import Set
+from respraft.keyspace.slots import slot_of
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import ReplyError, syntax_error, wrong_type
 
 _ELEMENT: Final = b"#"
 """GET # returns the element itself."""
+
+_WILDCARD: Final = re.compile(rb"[*?[\\]")
 
 
 @dataclass(slots=True)
@@ -42,7 +46,7 @@ class _Options:
 @command("SORT_RO", arity=-2, flags=READONLY | MOVABLE_KEYS, keys=FIRST)
 def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     """Return the elements of a key in order, or store them as a list."""
-    options = _parse(args)
+    options = _parse(args, is_sharded=ctx.keyspace.slots is not None)
     found = _sorted(ctx, args[1], options)
     ctx.budget.hold(len(found) * len(options.get) * REPEATED_BYTES, multiplied=True)
     ctx.budget.hold(len(found) * len(options.get) * REPEATED_BYTES)
@@ -62,7 +66,7 @@ def sort(ctx: Context, args: Args) -> list[bytes | None] | int:
     return len(values)
 
 
-def _parse(args: Args) -> _Options:
+def _parse(args: Args, *, is_sharded: bool) -> _Options:
     options = _Options()
     at = 2
     while at < len(args):
@@ -79,12 +83,25 @@ def _parse(args: Args) -> _Options:
         elif arg == b"BY" and left:
             options.by = args[at + 1]
             options.unsorted |= b"*" not in options.by
+            if is_sharded and b"*" in options.by:
+                _check_slot("BY", options.by, args[1])
         elif arg == b"GET" and left:
             options.get.append(args[at + 1])
+            if is_sharded and args[at + 1] != _ELEMENT:
+                _check_slot("GET", args[at + 1], args[1])
         else:
             raise syntax_error()
         at += taken
     return options
+
+
+def _check_slot(option: str, pattern: bytes, key: bytes) -> None:
+    """Refuse a pattern unless all its keys are in the slot of `key`: by a hash tag before any wildcard."""
+    front = _WILDCARD.split(pattern, maxsplit=1)[0]
+    tag, closing, _ = front.partition(b"{")[2].partition(b"}")
+    if not ((tag and closing) or front == pattern) or slot_of(front) != slot_of(key):
+        reason = "when keys formed by the pattern may be in different slots."
+        raise ReplyError("ERR", f"{option} option of SORT denied in Cluster mode {reason}")
 
 
 def _sorted(ctx: Context, key: bytes, options: _Options) -> list[bytes]:

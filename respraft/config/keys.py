@@ -76,6 +76,7 @@ KEYS: Final = {
 
 SHORT_FLAGS: Final = {
     "node.data_dir": ("--dir", "--data-dir"),
+    "node.group": ("--group",),
     "client.requirepass": ("--requirepass",),
     "client.unixsocket": ("--unixsocket",),
     "client.unixsocketperm": ("--unixsocketperm",),

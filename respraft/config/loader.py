@@ -14,6 +14,7 @@ from respraft.config import defaults
 from respraft.config.conversion import converted, whole_number
 from respraft.config.environment import of_environment
 from respraft.config.file import text_of, values_in
+from respraft.config.groups import for_group
 from respraft.config.keys import BIND, KEYS, PORT, Given
 from respraft.config.members import members_of
 from respraft.config.schema import SECTIONS, Config
@@ -104,6 +105,7 @@ def _configure(
     raw_password = _read_secret_files(values, origins, warnings)
     with naming_origins(origins, path):
         values = defaults.completed(values, client_host, client_port, waits="peer.listen" in in_file)
+        values = for_group(values)
         tables: dict[str, dict[str, Any]] = {section: {} for section in SECTIONS}
         for key, value in values.items():
             tables[KEYS[key].section][KEYS[key].field.name] = value

@@ -184,7 +184,9 @@ def _default_beside_caches(config: Config, host: int) -> int:
 
     The row cache grows only as far as these leave a quarter of the host free.
     """
-    return min(default_bytes(host), max(WORKING_BYTES, host * 3 // 4 - _added_caches(config)))
+    return min(
+        default_bytes(host, config.node.per_host), max(WORKING_BYTES, host * 3 // 4 - _added_caches(config))
+    )
 
 
 def _added_caches(config: Config) -> int:

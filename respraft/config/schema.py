@@ -41,6 +41,9 @@ MODES: Final = (OFF, OPTIONAL, REQUIRED)
 
 NODE_ID_MAX: Final = (1 << 31) - 1
 
+GROUPS_MAX: Final = 100
+"""Raft groups of a sharded cluster. The leader of each has a link to each other group."""
+
 SECRETS_MAX: Final = 4
 """Lines of `cluster.secret_file`."""
 
@@ -101,6 +104,14 @@ class NodeConfig:
     """Id of this node in its cluster, a number from 1. It never changes: a node that lost its data joins
     again with a new id. 0: the cluster chooses the id when the node joins, and the data directory stores
     it."""
+
+    group: int = limit(0, 0, GROUPS_MAX)
+    """For a sharded cluster: the Raft group of this node, so that all groups can have the same settings. Each
+    group adds 10 to all ports (from group 11 on, see docs/sharding.md), and has the subdirectory group-N in
+    `data_dir` and `backup.directory`. 0: use the settings as they are."""
+
+    per_host: int = limit(1, 1, 1000)
+    """How many nodes share this host. They divide the default of `memory_bytes`."""
 
     memory_bytes: int = limit(0, 0, 1 << 50)
     """Memory for this node and its workers together, at least 256 MiB. A long command that needs more gets

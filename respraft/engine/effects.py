@@ -55,6 +55,12 @@ PENDING_CHANGED: Final = 1 << 15
 DENIALS: Final = 1 << 16
 """The same for the nested commands that ACL rules have forbidden. See `scripts/observations.py` for both."""
 
+FOR_ALL_GROUPS: Final = 1 << 18
+"""Beside MESSAGE: it was published in this group of a sharded cluster, and the others need it."""
+
+MAP_CHANGED: Final = 1 << 19
+"""A group has another map (`keyspace/shard_map.py`)."""
+
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""
 

@@ -23,7 +23,7 @@ from typing import Final
 
 from respraft.compat import Compat
 from respraft.costs import CHECKED_BYTES_PER_STEP
-from respraft.engine.access import Rejection, admit, admits_series
+from respraft.engine.access import Rejection, admit, admits_series, misplaced_transaction
 from respraft.engine.acl.rules import User
 from respraft.engine.budget import NeedsWorker
 from respraft.engine.calls import Calls, by_columns
@@ -57,6 +57,7 @@ from respraft.engine.outcomes import NeedsLog, Observed, Outcome
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
+from respraft.engine.slot_check import DEPTH_MAX
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import FORGOTTEN
@@ -66,9 +67,6 @@ from respraft.resp.earlier_double import with_earlier_doubles
 from respraft.resp.errors import ReplyError, not_allowed_inside
 from respraft.resp.replies import NULL_ARRAY, Reply, encode_strings
 from respraft.storage.interface import StorageFailed
-
-DEPTH_MAX: Final = 8
-"""So many commands may call one another: RAFT.ONCE calls RAFT.IF, which calls a script."""
 
 JOURNAL_MAX: Final = 10_000
 """A worker forgets a longer journal between two nested commands (`Executor.on_forget`)."""
@@ -90,6 +88,11 @@ _NO_REPLIES: Final = (
 READS_TOO_LONG: Final = ReplyError(
     "BUSY",
     "the reads in this pipeline are too long together. Send this read again, in a pipeline without writes",
+)
+
+
+_OTHER_DATABASE: Final = Rejection(
+    ReplyError("ERR", "the cluster is sharded now, and has only database 0. Send SELECT 0"), None
 )
 
 
@@ -155,6 +158,7 @@ class Executor:
         self.context: Final[Context] = CallingContext(keyspace, rng, meter, self)
         self.budget: Final = self.context.budget
         self.resolver: Final = CommandResolver(lookup, keyspace.users, self._transaction)
+        self._find: Final = self.resolver.for_keys
         self.scripting: Final = Scripting(self.context, self.resolver, self._call_for_script, meter)
 
     def use_compat(self, compat: Compat) -> None:
@@ -174,7 +178,10 @@ class Executor:
             CannotUndo: See `on_forget`.
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
-        rejection = admit(self.resolver.user, definition, args, caller is _MULTI)
+        slots = self._keyspace.slots
+        rejection = admit(self.resolver.user, definition, args, caller is _MULTI, slots, self._find)
+        if slots is not None and self.context.database:
+            rejection = _OTHER_DATABASE
         refusal = None
         if caller is _SCRIPT:
             refusal = self.scripting.check_call(definition, args, rejection)
@@ -211,7 +218,7 @@ class Executor:
     def _check_wrapped(self, definition: Definition, rejection: Rejection | None) -> ReplyError | None:
         """Return the error for a command that RAFT.IF and RAFT.ONCE may not run."""
         if rejection is not None:
-            if self.context.effects.wanted & DENIALS:
+            if self.context.effects.wanted & DENIALS and rejection.denial is not None:
                 self.scripting.observe().deny(rejection.denial, in_script=False)
             return rejection.error
         if definition.flags & NO_SCRIPT:
@@ -362,7 +369,10 @@ class Executor:
         assert series is not None, "`Calls` forms series only of such commands"
         replies: list[Reply] = []
         columns = calls.columns(start, end)
-        if admits_series(calls.users[start:end], definition, columns):
+        slots = self._keyspace.slots
+        if admits_series(calls.users[start:end], definition, columns, slots) and not (
+            slots is not None and context.database
+        ):
             if caller is _CLIENT:
                 self._meter.activity.command(definition.name)
             context.revision_step = int(caller is _CLIENT)
@@ -545,6 +555,10 @@ class Executor:
             self._check_size(args)
             self.budget.spend(len(args[-1]) // CHECKED_BYTES_PER_STEP, as_steps=True)
         commands, databases, watched = decode_transaction(args)
+        if (slots := self._keyspace.slots) is not None:
+            error = misplaced_transaction(slots, commands, [each.key for each in watched], self._find)
+            if error is not None:
+                raise error
         for database, key, revision in watched:
             context.use(database)
             if not has_revision(context, key, revision):

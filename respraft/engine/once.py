@@ -3,6 +3,9 @@
 `commands/raft.py` follows them for a request that runs. A long write that is dropped does not run, but its
 client is told that nothing was changed. Another copy of its request may be on its way through another node.
 So the error is stored as the reply, and that copy gets it, too.
+
+In a sharded cluster a client id has a record for each slot. A slot sees only some numbers of the client, so
+they only have to rise.
 """
 
 from collections.abc import Callable, Sequence
@@ -14,14 +17,16 @@ import msgspec
 
 from respraft.engine.access import admit
 from respraft.engine.acl.users import AS, DEFAULT, original
-from respraft.engine.catalog.definition import Args
+from respraft.engine.catalog.definition import WRAPPER_ARGUMENTS, Args
 from respraft.engine.effects import PLACE_BITS
-from respraft.engine.executor import DEPTH_MAX, Executor
-from respraft.engine.long.commands import WRAPPER_ARGUMENTS, WRAPPERS
+from respraft.engine.executor import Executor
+from respraft.engine.long.commands import WRAPPERS
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import decode_transaction
 from respraft.engine.parsing.arguments import parse_from
+from respraft.engine.slot_check import DEPTH_MAX, all_keys
 from respraft.keyspace.once_replies import OnceReplies
+from respraft.keyspace.slots import slot_of, slot_prefix
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
 
@@ -36,11 +41,19 @@ DROPPED_REQUESTS_MAX: Final = 10_000
 
 _NAME: Final = b"RAFT.ONCE"
 
+_OF_SLOT: Final = b"\xff\0"
+"""In front of the slot and the client id in a record's name. No id in UTF-8 begins like this."""
+
+_NEEDS_KEY: Final = (
+    "in a sharded cluster, RAFT.ONCE needs a command with a key, and with the right number of arguments. "
+    "Nothing was executed"
+)
+
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-def run_once(executed: OnceReplies, args: Args, revision: int, run: Callable[[], Reply]) -> Reply:
+def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Reply]) -> Reply:
     """Return the stored reply of a request. If it is its client's next one, store what `run` returns first.
 
     Raises:
@@ -49,10 +62,18 @@ def run_once(executed: OnceReplies, args: Args, revision: int, run: Callable[[],
     client, sequence = args[1], parse_from(args[2], 1, "sequence must be an integer from 1 on")
     if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
         raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
+    keyspace = executor.context.keyspace
+    executed, is_sharded = keyspace.executed, keyspace.slots is not None
+    if is_sharded:
+        find = executor.resolver.for_keys
+        keys = all_keys(find(args), args, find)
+        if not keys:
+            raise ReplyError("ERR", _NEEDS_KEY)
+        client = _OF_SLOT + slot_prefix(slot_of(keys[0])) + client
     last = executed.last(client)
     if sequence <= last:
         return _first_reply(executed, client, sequence)
-    if sequence > last + 1:
+    if sequence > last + 1 and not is_sharded:
         raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
     try:
         reply = run()
@@ -79,7 +100,7 @@ def record_dropped(executor: Executor, index: int, command: Args, error: ReplyEr
             left -= len(requests)
             if left < 0:
                 break
-            reply = _fail(keyspace.executed, requests, index << PLACE_BITS, error)
+            reply = _fail(executor, requests, index << PLACE_BITS, error)
     finally:
         keyspace.allow_writes(allowed=False)
         keyspace.journal.clear()
@@ -103,25 +124,26 @@ def _requests_in(executor: Executor, command: Args) -> list[Args]:
     if user is None and command[0] == AS and command[1] != DEFAULT:  # The user was deleted.
         return []
     requests: list[Args] = []
+    slots = executor.context.keyspace.slots
     for _ in range(DEPTH_MAX + 1):
         if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
             break
         definition = resolver.definition(args)
-        if not definition.name or admit(user, definition, args) is not None:
+        if not definition.name or admit(user, definition, args, False, slots, resolver.for_keys):
             break
         if args[0].upper() == _NAME:
-            requests.append(args[:WRAPPER_ARGUMENTS])
+            requests.append(args)
         args = args[WRAPPER_ARGUMENTS:]
     return requests
 
 
-def _fail(executed: OnceReplies, requests: Sequence[Args], revision: int, error: ReplyError) -> Reply:
+def _fail(executor: Executor, requests: Sequence[Args], revision: int, error: ReplyError) -> Reply:
     """Return the reply of nested requests whose command fails with `error`."""
     if not requests:
         return error
     try:
         return run_once(
-            executed, requests[0], revision, partial(_fail, executed, requests[1:], revision, error)
+            executor, requests[0], revision, partial(_fail, executor, requests[1:], revision, error)
         )
     except ReplyError as refusal:
         return refusal.caught()

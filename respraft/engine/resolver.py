@@ -105,6 +105,11 @@ class CommandResolver:
             return definition.subcommands.get(args[1].upper(), definition)
         return definition
 
+    def for_keys(self, args: Args) -> Definition:
+        """Do what `definition` does, also if the disk is full."""
+        definition = self.definition(args)
+        return self.named(args) if definition is NO_ROOM else definition
+
     def find(self, args: Args) -> Definition | None:
         """Do what `definition` does, but return None for an unknown command."""
         definition = self.definition(args)

@@ -29,6 +29,7 @@ from respraft.engine.scripts.scripting import ScriptUsage
 from respraft.keyspace.first_release import prepare
 from respraft.keyspace.keyspace import CACHE_BYTES_MAX, CHANGED_BYTES_MAX, Keyspace
 from respraft.keyspace.record import META
+from respraft.keyspace.slots import Slots
 from respraft.replica.state_machine import (
     ContinueLater,
     InWorker,
@@ -366,6 +367,11 @@ class KeyspaceMachine:
     def users(self) -> Users:
         """Return the users of the state, with their ACL rules."""
         return self._executor.resolver.users
+
+    @property
+    def slots(self) -> Slots | None:
+        """Return the slots of this group. None: the cluster is not sharded."""
+        return self._keyspace.slots
 
     def is_disk_full(self, node_id: int) -> bool:
         """Return whether a node has reported that its disk is nearly full (`disk_full.py`)."""

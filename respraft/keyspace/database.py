@@ -1,6 +1,6 @@
 """One database of the keyspace: records with their expire times and counts, and the rows of large values.
 
-`put` and `set_strings` are the only ways to change a record. Both keep the counts and the expiry index
+`put` and `set_strings` are the only ways to change a record. Both keep the counts and the indexes
 exact, and delete the rows of a large value that is replaced.
 
 A database owns its maps. It has at most one open map for a prefix, and the map of a collection leaves memory
@@ -28,6 +28,7 @@ from respraft.keyspace.record import (
     ORDERS,
     PARTS,
     RECORDS,
+    SLOT_INDEX,
     STRING,
     VALUES,
     count_key,
@@ -57,6 +58,7 @@ from respraft.keyspace.record import (
 from respraft.keyspace.removals import Removals
 from respraft.keyspace.rows import Journal, Rows, Tally
 from respraft.keyspace.settings import Settings
+from respraft.keyspace.slots import by_slot
 from respraft.keyspace.write_buffer import StoreWrite
 from respraft.storage.state_interface import StateStore
 
@@ -120,13 +122,13 @@ class _Cleared:
     def __init__(self, database: "Database") -> None:
         self._database = database
         self._counts = _Counts(database)
-        self._maps = database.records, database.expiries, database.values
+        self._maps = database.records, database.expiries, database.values, database.slot_index
         self._collections = dict(database.collections), database.dropped, database.clears
 
     def undo(self) -> None:
         database = self._database
         database.close_maps()
-        database.records, database.expiries, database.values = self._maps
+        database.records, database.expiries, database.values, database.slot_index = self._maps
         database.collections, database.dropped, database.clears = self._collections
         for rows in database.maps():
             rows.open()
@@ -158,6 +160,7 @@ class Database:
         "records",
         "removals",
         "settings",
+        "slot_index",
         "values",
     )
 
@@ -203,6 +206,8 @@ class Database:
         """The expiry index."""
         self.values = self._rows(VALUES)
         """Large strings, by number."""
+        self.slot_index: Rows | None = None
+        """The keys by their slots, in the only database of a sharded cluster."""
         self.collections: dict[bytes, Rows] = {}
         """Open maps of collections, by prefix."""
         self.dropped: dict[bytes, None] = {}
@@ -267,6 +272,8 @@ class Database:
         if old is None or record is None or changes_index:
             self._journal.append(_Counts(self))
             self.count += (record is not None) - (old is not None)
+            if self.slot_index is not None and (old is None or record is None):
+                self.slot_index.put(by_slot(key), None if record is None else b"", new=old is None)
         if changes_index:
             self._replace_expiry(key, old, record)
         if old is not None and old[0] & HAS_REFERENCE and not moves:
@@ -298,6 +305,10 @@ class Database:
         if has_large and len(rows) < len(keys):
             self._drop_overwritten(keys, records, rows)
         before = self.records.replace_many(rows)
+        if self.slot_index is not None:
+            new = [by_slot(key) for key, old in zip(rows, before, strict=True) if old is None]
+            if new:
+                self.slot_index.create_many(new, [b""] * len(new))
         flags = 0
         for old in before:
             if old is None:
@@ -355,6 +366,8 @@ class Database:
         keys = [without_place(key) for key in deleted]
         with_parts = [entry for entry, _ in due if index_placed(entry) not in deleted]
         self.records.delete_many(keys)
+        if self.slot_index is not None:
+            self.slot_index.delete_many([by_slot(key) for key in keys])
         self.expiries.delete_many([entry for entry, _ in due if index_placed(entry) in deleted])
         for _, reference in due:
             if reference not in (b"", PARTS):
@@ -456,18 +469,24 @@ class Database:
         self.records = self._rows(RECORDS, clears=True)
         self.expiries = self._rows(EXPIRY, clears=True)
         self.values = self._rows(VALUES, clears=True)
+        if self.slot_index is not None:
+            self.slot_index = self._rows(SLOT_INDEX, clears=True)
         self.dropped = {}
         self.clears = True
         self.count = self.expiring = 0
         self._begin_index_at(None)
 
+    def open_slot_index(self) -> None:
+        """Keep the slot index from now on. It must have the keys that there are."""
+        self.slot_index = self._rows(SLOT_INDEX)
+
     def maps(self) -> list[Rows]:
         """Return all open maps."""
-        return [self.records, self.expiries, self.values, *self.collections.values()]
+        return [*self._own_maps(), *self.collections.values()]
 
     def close_maps(self) -> None:
         """Close all maps, because new ones replace them."""
-        for rows in (self.records, self.expiries, self.values):
+        for rows in self._own_maps():
             rows.close()
         for prefix in list(self.collections):
             self._close_collection(prefix)
@@ -479,6 +498,10 @@ class Database:
             return {}
         self._stored_counts = counts
         return {count_key(self.number): encode_counts(*counts)}
+
+    def _own_maps(self) -> list[Rows]:
+        maps = [self.records, self.expiries, self.values]
+        return maps if self.slot_index is None else [*maps, self.slot_index]
 
     def _rows(self, kind: bytes, *, clears: bool = False) -> Rows:
         return Rows(

@@ -35,6 +35,7 @@ from respraft.keyspace.record import (
     PLACES,
     SCRIPTS,
     SHORTAGES,
+    SLOT_INDEX,
     USERS,
     all_placed,
     count_key,
@@ -47,6 +48,8 @@ from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
+from respraft.keyspace.shard_map import SLOTS, ShardMap
+from respraft.keyspace.slots import META_SLOTS, Slots, stored_slots
 from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
@@ -164,6 +167,10 @@ class Keyspace:
         order = self.meta(META_DATABASES) or bytes(range(DATABASES))
         self.databases = [self._by_number[number] for number in order]
         """By the number that clients use."""
+        self.slots = stored_slots(self.meta(META_SLOTS))
+        """None: the cluster is not sharded."""
+        if self.slots is not None:
+            self.databases[0].open_slot_index()
         swaps = self.meta(META_SWAPS) or bytes(8 * DATABASES)
         self.swap_revisions = [int.from_bytes(swaps[at : at + 8], "big") for at in range(0, len(swaps), 8)]
         """For each of these numbers the revision of its last SWAPDB, or 0."""
@@ -229,6 +236,13 @@ class Keyspace:
         databases[first], databases[second] = databases[second], databases[first]
         if first != second:
             self.swap_revisions[first] = self.swap_revisions[second] = revision
+
+    def set_map(self, shard_map: ShardMap) -> None:
+        """Replace the map. The first one needs a keyspace without keys. This cannot be undone."""
+        self._tally.check_writable()
+        if self.slots is None:
+            self.databases[0].open_slot_index()
+        self.slots = Slots(shard_map, self.slots)
 
     def commit(self, meta: Mapping[bytes, bytes]) -> None:
         """End a run. `meta` belongs to it: values that `meta()` returns from now on."""
@@ -504,6 +518,8 @@ class Keyspace:
             meta[META_WALL_OFFSET] = offset
         if imports := self.imports.encode():
             meta[META_IMPORTS] = imports
+        if self.slots is not None:
+            meta[META_SLOTS] = self.slots.encode()
         return meta
 
     def _hand_over(self) -> "Future[None]":
@@ -602,6 +618,9 @@ def _blocks(
         if changes.placed and len(changes.rows) >= SORTED_ROWS_MIN:
             yield from _sorted_blocks(prefix, changes.rows)
             continue
+        if prefix[:1] == SLOT_INDEX and len(changes.rows) >= SORTED_ROWS_MIN:
+            yield from _blocks_by_slot(prefix, changes.rows)
+            continue
         keys, values = list(changes.rows), list(changes.rows.values())
         for start in range(0, len(keys), ROWS_AT_ONCE):
             end = start + ROWS_AT_ONCE
@@ -625,6 +644,21 @@ def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterato
         rows = dict(zip(all_placed(keys.pop()), values.pop(), strict=True))
         order = sorted(rows)
         yield [prefix + key for key in order], [rows[key] for key in order]
+
+
+def _blocks_by_slot(prefix: bytes, index: dict[bytes, bytes | None]) -> Iterator[Block]:
+    """Do the same for the slot index, by the first byte of the slot. One slot may have all its rows."""
+    ranges: list[list[bytes]] = [[] for _ in range(SLOTS >> 8)]
+    for number, key in enumerate(index, 1):
+        ranges[key[0]].append(key)
+        if number % (16 * ROWS_AT_ONCE) == 0:
+            give_way()
+    for keys in ranges:
+        for start in range(0, len(keys), SORTED_ROWS_MIN):
+            order = sorted(keys[start : start + SORTED_ROWS_MIN])
+            for at in range(0, len(order), ROWS_AT_ONCE):
+                block = order[at : at + ROWS_AT_ONCE]
+                yield [prefix + key for key in block], [index[key] for key in block]
 
 
 def _mark(write: StoreWrite, future: "Future[Any]") -> None:

@@ -5,6 +5,7 @@
     v | database | number (8)                      a large string, whole
     e | database | number (8) | ...                rows of a collection
     o | database | number (8) | ...                rows of a collection in a second order
+    s | database | slot (2) | key                  slot index of a sharded cluster; the value is empty
     n | database                                   number of records, and of those with a TTL
     m | name                                       metadata of the replica: applied index, sessions, ...
 
@@ -96,6 +97,7 @@ EXPIRY: Final = b"x"
 VALUES: Final = b"v"
 ELEMENTS: Final = b"e"
 ORDERS: Final = b"o"
+SLOT_INDEX: Final = b"s"
 COUNTS: Final = b"n"
 META: Final = b"m"
 

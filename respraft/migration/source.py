@@ -13,8 +13,9 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import structs
 
-from respraft.commands.cluster import SLOTS, slot_of
 from respraft.config.values import ConfigError
+from respraft.keyspace.shard_map import SLOTS
+from respraft.keyspace.slots import slot_of
 from respraft.net.client import (
     CONNECT_S,
     Connection,

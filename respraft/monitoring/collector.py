@@ -107,6 +107,7 @@ class Collector:
         self._set_long_commands(state)
         self._set_view(server.stats.view())
         self._set_storage()
+        self._set_groups()
         self._set_clients(server.stats.totals())
         peers = server.node.network.status()
         self._forget_peers(self._peers - peers.keys())
@@ -180,6 +181,16 @@ class Collector:
             metrics.CERTIFICATE_EXPIRY.clear()
             for key, end_s in certificates.expiries.items():
                 metrics.CERTIFICATE_EXPIRY.labels(key).set(end_s)
+
+    def _set_groups(self) -> None:
+        slots, directory = self._server.slots, self._server.groups.directory
+        if slots is None or directory is None:
+            return
+        self._raise(metrics.SHARD_DROPPED_MESSAGES, directory.dropped)
+        for number in slots.map.cards:
+            metrics.SHARD_OWN.labels(str(number)).set(number == slots.group)
+            metrics.SHARD_SLOTS.labels(str(number)).set(slots.map.count_slots(number))
+            metrics.SHARD_READY_NODES.labels(str(number)).set(slots.map.count_ready(number))
 
     def _set_storage(self) -> None:
         server = self._server

@@ -24,6 +24,7 @@ import msgspec
 
 from respraft import version as build
 from respraft.engine.catalog.definition import Definition
+from respraft.keyspace.shard_map import ShardMap
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
@@ -31,6 +32,7 @@ from respraft.peer.interface import PeerStatus
 from respraft.raft.message import NodeId
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.login_check import LoginCheck, host_of
+from respraft.server.cluster.groups import REPLACED
 from respraft.server.commands.table import COMMANDS
 from respraft.server.runtime.bus import Topic
 from respraft.server.server import Server
@@ -70,6 +72,18 @@ class Row(msgspec.Struct):
     disk_free_bytes: int | None
 
 
+class GroupRow(msgspec.Struct):
+    """A group of a sharded cluster."""
+
+    group: int
+    slots: str
+    leader: str
+    works: bool
+    """Whether it answers. For the own group: whether it serves."""
+    ready_nodes: int
+    nodes: int
+
+
 class Figures(msgspec.Struct):
     """What the page gets every second."""
 
@@ -92,6 +106,9 @@ class Figures(msgspec.Struct):
     """Average time for a write, of the node whose clients waited longest. None: there were no writes."""
     events: list[ClusterEvent] | None
     """The newest one at the end. None: the visitor may not see them."""
+    group: int = 0
+    """That of the node. 0: the cluster is not sharded."""
+    groups: list[GroupRow] = []
 
 
 class StatusPage:
@@ -109,6 +126,7 @@ class StatusPage:
         writes: Callable[[], int],
         admits: Callable[[str, str, str], bool],
         monotonic_s: Callable[[], float] = time.monotonic,
+        shard_map: Callable[[], ShardMap | None] = lambda: None,
     ) -> None:
         """Begin without a history.
 
@@ -122,6 +140,7 @@ class StatusPage:
             writes: Returns how many writes this node has applied.
             admits: Returns whether a visitor may see everything (`Visitors.admits`).
             monotonic_s: The clock for rates.
+            shard_map: Returns the map of a sharded cluster.
         """
         self._reports = reports
         self._events = events
@@ -132,6 +151,7 @@ class StatusPage:
         self._writes = writes
         self._admits = admits
         self._monotonic_s = monotonic_s
+        self._shard_map = shard_map
         self._history: deque[tuple[int, float | None]] = deque(maxlen=HISTORY_S)
         self._last = monotonic_s(), writes(), *_write_times()
         self._own_write_ms = 0.0
@@ -186,15 +206,16 @@ class StatusPage:
             verdict = judge(nodes)
         else:
             verdict = Diagnosis(Weight.DOWN, [f"This node is not ready: {self._ready()[1]}."])
-        last_index = end_of_log(nodes)
+        last_index, known = end_of_log(nodes), self._shard_map()
+        of_groups = [] if known is None else _group_findings(known, status)
         return Figures(
             cluster=status.cluster_id if everything else "",
             version=build.VERSION,
             node=status.node_id,
             feature_level=level_of(nodes),
             works=verdict.works,
-            headline=verdict.headline,
-            findings=[printable(each) for each in verdict.findings],
+            headline=verdict.headline if known is None else f"Group {known.group}: {verdict.headline}",
+            findings=[printable(each) for each in (*verdict.findings, *of_groups)],
             notes=[printable(each) for each in (*verdict.notes, verdict.margin) if each],
             nodes=[
                 Row(
@@ -213,6 +234,8 @@ class StatusPage:
             writes=[writes for writes, _ in self._history],
             write_ms=[write_ms for _, write_ms in self._history],
             events=self._events.last(status.node_id, [node.id for node in nodes]) if everything else None,
+            group=0 if known is None else known.group,
+            groups=[] if known is None else _group_rows(known, works=verdict.works, everything=everything),
         )
 
     def _own(self) -> Report:
@@ -220,6 +243,29 @@ class StatusPage:
 
     def _nodes(self, own: Report, status: NodeStatus) -> list[Report]:
         return self._reports.nodes(own, status.members, self._peers())
+
+
+def _group_findings(known: ShardMap, status: NodeStatus) -> list[str]:
+    if known.cards[known.group].origin != status.origin:
+        return [f"{REPLACED.capitalize()}."]
+    return [
+        f"Group {group}, with {known.count_slots(group)} slots, does not answer. See `respraft shard status`."
+        for group in known.silent
+    ]
+
+
+def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[GroupRow]:
+    return [
+        GroupRow(
+            group,
+            known.slots_text(group),
+            printable(card.leader_first()[0].client) if everything else f"node {card.leader}",
+            works if group == known.group else group not in known.silent,
+            known.count_ready(group),
+            len(card.nodes),
+        )
+        for group, card in known.cards.items()
+    ]
 
 
 def _hidden(node: NodeView) -> NodeView:
@@ -300,6 +346,7 @@ def page_of(server: Server) -> StatusPage:
         ready=server.replica.readiness.check,
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
+        shard_map=lambda: server.slots.map if server.slots is not None else None,
     )
     server.stats.reports = page.nodes
     return page

@@ -17,6 +17,7 @@ from respraft.config.schema import socket_mode
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.slots import Slots
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
 from respraft.net.tls import Incoming
@@ -43,6 +44,7 @@ from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
+from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.sentinel_ports import SentinelPorts
@@ -220,6 +222,14 @@ class Server:
             answer=partial(run_for_peer, self),
             understood=lambda: node.replica.compat.fans_out_client_commands,
         )
+        self.groups = Groups(
+            node,
+            self.effects,
+            self.replica_waits,
+            slots=lambda: self.slots,
+            status=self.stats.raft_status,
+            when_sharded=self.clients.close_waiting,  # Their keys may be in other groups now.
+        )
         self.kills = Kills(self._loop, self.fanout, OfNode(node))
         self._commit_hints = CommitHints(
             self.effects,
@@ -300,6 +310,11 @@ class Server:
     def compat(self) -> Compat:
         """The switches of the cluster's feature level, or of the one that a new cluster is about to have."""
         return CURRENT if self.replica.level_wait.active else self.replica.compat
+
+    @property
+    def slots(self) -> Slots | None:
+        """The slots of this group, as this node knows them. None: the cluster is not sharded."""
+        return None if self._keyspace is None else self._keyspace.slots
 
     def _allows(self, level: int) -> bool:
         return self.replica.allows(level) or self.replica.level_wait.active

@@ -79,8 +79,8 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         expressions = [*of_panels, *expressions_of_the_alerts()]
         of_long_commands = [each for each in expressions if "long_command_age" in each]
-        without_tls = [each for each in expressions if "certificate_expiry" not in each]  # See test_tls.py.
-        for expression in [each for each in without_tls if each not in of_long_commands]:
+        optional = re.compile("certificate_expiry|shard_ready_nodes")  # See test_tls.py and test_sharding.py.
+        for expression in [e for e in expressions if e not in of_long_commands and not optional.search(e)]:
             eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
         with cluster.wait_for_features().client(1) as client:  # Those exist only while one runs.
             client.config_set("long-command-timeout", 600_000)

@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 import redis
 
-from respraft.commands.cluster import slot_of
+from respraft.keyspace.slots import slot_of
 from respraft.migration.psync import Replica
 from respraft.migration.source import Source, SourceChanged
 from tests.integration.cluster import Cluster

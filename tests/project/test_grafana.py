@@ -33,6 +33,8 @@ def exposed_names() -> set[str]:
     metrics.LONG_COMMAND_AGE_SECONDS.labels("write", "eval").set(0)
     metrics.LONG_COMMANDS.labels("write", "completed").inc(0)
     metrics.EXECUTION_SECONDS.set({"string": ([("0.001", 1.0), ("+Inf", 1.0)], 0.001)})
+    for gauge in (metrics.SHARD_OWN, metrics.SHARD_SLOTS, metrics.SHARD_READY_NODES):
+        gauge.labels("1").set(1)
     for counter in (metrics.PEER_SENT_BYTES, metrics.PEER_RECEIVED_BYTES, metrics.PEER_DROPPED):
         counter.labels("2").inc(0)
     return {sample.name for family in metrics.REGISTRY.collect() for sample in family.samples}

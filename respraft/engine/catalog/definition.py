@@ -85,6 +85,10 @@ too: its reply would be refused anyway."""
 DRAWS: Final = 1 << 23
 """Without a log entry it uses the node's random numbers or clock. So a script that calls it needs one."""
 
+WRAPS: Final = 1 << 24
+WRAPPER_ARGUMENTS: Final = 3
+"""It runs the command that follows after so many words. It has the flag CALLS, too."""
+
 FLAG_NAMES: Final = {
     WRITE: "write",
     READONLY: "readonly",

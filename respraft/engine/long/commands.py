@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from respraft.engine.acl.users import original
-from respraft.engine.catalog.definition import Args
+from respraft.engine.catalog.definition import WRAPPER_ARGUMENTS, Args
 from respraft.engine.command_stats import Meter, Usage
 from respraft.engine.executor import Executor
 from respraft.engine.key_stats import Extent
@@ -37,8 +37,7 @@ SHOWN_BYTES_MAX: Final = 1 << 20
 """MONITOR shows only the first calls of a long script, because the event loop formats them at once."""
 
 WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT")
-WRAPPER_ARGUMENTS: Final = 3
-"""These commands run another one, which follows after so many words."""
+"""The names of the commands with the flag WRAPS."""
 
 _DROPPED: Final = {
     Verdict.KILLED: "a client has ended it",

@@ -9,8 +9,8 @@ from respraft.compat import Compat
 from respraft.engine.blocking import parse_timeout_ms, parse_waitaof
 from respraft.engine.catalog.definition import DRAWS, UNMETERED, Args, Definition, Kind
 from respraft.engine.context import Context
-from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.slot_check import selected_database
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, Reply, Verbatim
 
@@ -23,7 +23,7 @@ _SERVER: Final = (
     "redis_version:%b\r\n"
     "redis_git_sha1:00000000\r\n"
     "redis_git_dirty:0\r\n"
-    "redis_mode:standalone\r\n"
+    "redis_mode:%b\r\n"
     "arch_bits:64\r\n"
     f"run_id:{_RUN_ID}\r\n"
 ).encode()
@@ -35,7 +35,7 @@ def _select(ctx: Context, args: Args) -> Reply:
     if len(args) != 2:
         return ReplyError("ERR", "wrong number of arguments for 'select' command")
     try:
-        ctx.use(parse_database(args[1]))
+        ctx.use(selected_database(args[1], ctx.keyspace.slots))
     except ReplyError as error:
         return error.caught()
     return OK
@@ -51,7 +51,8 @@ def _info(ctx: Context, args: Args) -> Reply:
         raise ReplyError(
             "ERR", "a script can call only INFO server, because the other sections differ between nodes"
         )
-    return Verbatim("txt", _SERVER % ctx.compat.redis_version.encode())
+    mode = b"standalone" if ctx.keyspace.slots is None else b"cluster"
+    return Verbatim("txt", _SERVER % (ctx.compat.redis_version.encode(), mode))
 
 
 def _wait(_ctx: Context, args: Args) -> Reply:

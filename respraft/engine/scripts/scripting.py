@@ -6,7 +6,7 @@ NeedsLogEntry and runs again from the log.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from typing import Final, NamedTuple
 from zlib import crc32
@@ -42,8 +42,10 @@ from respraft.engine.parsing.numbers import parse_int64
 from respraft.engine.resolver import CommandResolver
 from respraft.engine.scripts.commands import AT_ALL_LEVELS, newer_command
 from respraft.engine.scripts.observations import Observations
+from respraft.engine.slot_check import CROSSSLOT
 from respraft.keyspace.record import STREAM
 from respraft.keyspace.rows import FORGOTTEN
+from respraft.keyspace.slots import slot_of
 from respraft.lua import functions
 from respraft.lua.interpreter import (
     DEFAULT_LIMITS,
@@ -179,6 +181,8 @@ class Scripting:
         self._read_only = False
         self._is_speculative = False
         self._has_written = False
+        self._one_slot: list[int] | None = None  # Gets the slot of its first key. None: it may use several.
+        self._declared_slots = 0
 
     @property
     def interpreter(self) -> Interpreter:
@@ -308,6 +312,8 @@ class Scripting:
         script = self.compile(text)
         if must_read and not script.read_only and text.startswith(b"#!") and self._ctx.compat.redis_7_4:
             raise may_write_error()
+        if self._ctx.keyspace.slots is not None:
+            self._keep_to_slot(script_flags(text), args[3 : 3 + keys])
         self._begin(read_only=must_read or script.read_only)
         try:
             return self.interpreter.run(script, args[3:], keys, self, self._seed())
@@ -318,11 +324,13 @@ class Scripting:
         finally:
             self._end(args)
 
-    def run_function(self, args: Args, library: bytes, code: bytes, name: bytes, *, read_only: bool) -> Reply:
+    def run_function(self, args: Args, library: bytes, code: bytes, name: bytes, flags: list[str]) -> Reply:
         """Run the function of FCALL, which is in a library with this code."""
         keys = number_of_keys(args)
         report = partial(self.report_unloadable, library)
-        self._begin(read_only=read_only)
+        if self._ctx.keyspace.slots is not None:
+            self._keep_to_slot(flags, args[3 : 3 + keys])
+        self._begin(read_only="no-writes" in flags)
         try:
             seed = self._seed()
             return functions.call(self.interpreter, code, name, args[3:], keys, self, seed, report=report)
@@ -345,6 +353,14 @@ class Scripting:
             ctx.in_script = False
             charges_entry = ctx.compat.charges_script_overhead
             ctx.budget.end_script(self.interpreter.work_left, charges_entry=charges_entry)
+
+    def _keep_to_slot(self, flags: Collection[str] | None, keys: list[bytes]) -> None:
+        """Follow the flags of a script in a sharded cluster. None: it may use all slots of this group."""
+        if flags is not None and "no-cluster" in flags:
+            raise ReplyError("ERR", "Can not run script on cluster, 'no-cluster' flag is set.")
+        is_free = flags is None or "allow-cross-slot-keys" in flags
+        self._one_slot = None if is_free else [slot_of(key) for key in keys[:1]]
+        self._declared_slots = min(len(keys), 1)
 
     def _begin(self, *, read_only: bool, is_load: bool = False) -> None:
         """Begin a script. With `read_only`, its writes are errors."""
@@ -418,7 +434,9 @@ class Scripting:
                 return self._forbid(definition)
             flags &= ~NO_SCRIPT  # The function of a blocking command never waits.
         if rejection is not None:
-            return self._deny(rejection)
+            return self._deny(definition, rejection)
+        if self._one_slot is not None and _leaves_slot(self._one_slot, keys_of(definition, args)):
+            return ReplyError("ERR", "Script attempted to access keys that do not hash to the same slot")
         waits = None if ctx.compat.redis_7_4 else definition.waits
         if waits is not None and waits.type == STREAM and waits.may_wait(args, is_earlier=True):
             spelled = args[0].decode("latin-1")
@@ -441,9 +459,14 @@ class Scripting:
         self._meter.count_script_call(definition, refusal)
         return refusal
 
-    def _deny(self, rejection: Rejection) -> ReplyError:
-        """Return the error for a command that the user of the script may not run."""
+    def _deny(self, definition: Definition, rejection: Rejection) -> ReplyError:
+        """Return the error for a command that is not admitted. MOVED would make drivers repeat the script."""
         ctx, denial, error = self._ctx, rejection.denial, rejection.error
+        if denial is None and error.code == CROSSSLOT:
+            text = "in script attempted to access keys that don't hash to the same slot"
+            return ReplyError("ERR", f"Command '{definition.full_name}' {text}")
+        if denial is None:
+            return ReplyError("ERR", "Script attempted to access a non local key in a cluster node")
         if ctx.effects.wanted & DENIALS:
             self.observe().deny(denial, in_script=True)
         if not ctx.compat.redis_7_4:
@@ -492,6 +515,8 @@ class Scripting:
         ctx.budget.rewind(start.charges)
         ctx.rewind_random(start.draws)
         self.writes_checksum = start.writes_checksum
+        if self._one_slot is not None:
+            del self._one_slot[self._declared_slots :]
 
     def log(self, level: int, text: bytes) -> None:
         """Write to this node's log."""
@@ -516,6 +541,15 @@ class Scripting:
         if definition is None:
             return None
         return user is None or user.denial(definition, args) is None
+
+
+def _leaves_slot(slot: list[int], keys: list[bytes]) -> bool:
+    """Tell whether the keys of a command are in another slot. If there is none yet, note theirs."""
+    if not keys:
+        return False
+    if not slot:
+        slot.append(slot_of(keys[0]))
+    return slot_of(keys[0]) != slot[0]
 
 
 def may_write_error() -> ReplyError:

@@ -266,7 +266,7 @@ class Accounts(EffectReceiver):
             rejection = admit(user, definition, args, at_exec)
             if rejection is None or self._may_repair(user, definition, args):
                 return unreadable_error(user.name) if _needs_repair(user, definition) else definition
-            if at_exec:
+            if at_exec and rejection.denial is not None:
                 reason, what, _ = rejection.denial
                 self._note(client, _Event(reason, MULTI, what, user.name), "exec")
             return rejection.error

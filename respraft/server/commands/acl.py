@@ -2,7 +2,7 @@
 
 import logging
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,9 +17,10 @@ from respraft.engine.acl.rules import (
     stored_form,
 )
 from respraft.engine.acl.users import DEFAULT, explain
-from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, Definition, command
+from respraft.engine.catalog.definition import ADMIN, LOADING, NO_SCRIPT, STALE, Args, command
 from respraft.engine.catalog.documentation import help_reply
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, quoted, wrong_subcommand
 from respraft.resp.replies import OK, Reply, SetReply
 from respraft.server.clients.auth import LogEntry
@@ -32,10 +33,6 @@ LOG_SHOWN: Final = 10
 """Entries that ACL LOG shows by default."""
 
 _FLAGS: Final = ADMIN | NO_SCRIPT | LOADING | STALE
-
-_WRAPPERS: Final = (b"RAFT.IF", b"RAFT.ONCE", b"RAFT.IMPORT|RUN")
-_WRAPPER_ARGUMENTS: Final = 3
-"""These commands run the command that follows their first arguments."""
 
 _NO_FILE: Final = (
     "This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL "
@@ -79,18 +76,18 @@ def setuser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     """Create or change a user on all nodes. It survives restarts."""
     if has_spaces(args[2]):
         raise ReplyError("ERR", "Usernames can't contain spaces or null characters")
-    return set_rules(server, args[2], args[3:])
+    return change_shared(server, rule_changes(server, args[2], args[3:]))
 
 
-def set_rules(server: ServerView, name: bytes, rules: Sequence[bytes]) -> Ask:
-    """Return what changes the rules of a user on all nodes. Raise ReplyError if a rule is wrong."""
+def rule_changes(server: ServerView, name: bytes, rules: Sequence[bytes]) -> list[Args]:
+    """Return the commands that change the rules of a user. Raise ReplyError if a rule is wrong."""
     user = server.accounts.present(name) or User(name)
     base = user.text()
     stored_form(changed(load_user(name, base, compat=server.compat), rules, known_only=True))
     command = [b"ACL", b"SETUSER", name, base, *map(_without_password, rules)]
     if user.stops_older_nodes:  # They cannot change this user. But they can create it anew.
-        return _change(server, [b"ACL", b"DELUSER", name], command)
-    return _change(server, command)
+        return [[b"ACL", b"DELUSER", name], command]
+    return [command]
 
 
 @command("ACL|DELUSER", arity=-3, flags=_FLAGS, differs=True)
@@ -98,7 +95,7 @@ def deluser(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     """Delete users on all nodes and close their connections. Return how many there were."""
     if DEFAULT in args[2:]:
         raise ReplyError("ERR", "The 'default' user cannot be removed")
-    return _change(server, [b"ACL", b"DELUSER", *args[2:]])
+    return change_shared(server, [[b"ACL", b"DELUSER", *args[2:]]])
 
 
 @command("ACL|GETUSER", arity=3, flags=_FLAGS)
@@ -173,12 +170,8 @@ def dryrun(server: ServerView, _client: ClientView, args: Args) -> Reply:
     if isinstance(definition, ReplyError):
         raise definition
     denial = server.accounts.denial(user, definition, tried)
-    while denial is None and definition.name in _WRAPPERS:
-        tried = tried[_WRAPPER_ARGUMENTS:]
-        inner = server.table.check(tried)
-        if not isinstance(inner, Definition):
-            break
-        definition, denial = inner, user.denial(inner, tried)
+    for inner, call in with_wrapped(definition, tried, server.table.check)[1:]:
+        denial = denial or user.denial(inner, call)
     if denial is None:
         return OK
     return explain(user, denial).encode("utf-8", "surrogateescape")
@@ -250,7 +243,7 @@ def load(server: ServerView, _client: ClientView, _args: Args) -> LocalReply:
             found[words[1]] = stored_form(changed(User(words[1], compat=compat), words[2:], known_only=True))
         except ReplyError as error:
             raise ReplyError("ERR", f"{place}: {error.text}. Nothing was changed") from None
-    return _change(server, [b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)])
+    return change_shared(server, [[b"ACL", b"LOAD", *(arg for pair in found.items() for arg in pair)]])
 
 
 @command("ACL|HELP", arity=2, flags=LOADING | STALE)
@@ -259,9 +252,22 @@ def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return help_reply("ACL", _HELP, server.compat)
 
 
-def _change(server: ServerView, *commands: Args) -> Ask:
-    """Return what changes the rules. The client gets the reply when all connected nodes use the new ones."""
-    return Ask(lambda replies: server.replica_waits.wait_for_all(replies[-1]), writes=commands)
+def change_shared(server: ServerView, commands: list[Args], then: Callable[[], object] = lambda: None) -> Ask:
+    """Return what changes users or replicated settings. Call `then` unless that fails.
+
+    The client gets the first error, or the last reply, when all nodes that answer have the change.
+    """
+
+    def finish(replies: Sequence[Reply]) -> LocalReply:
+        refusal = next((reply for reply in replies if isinstance(reply, ReplyError)), None)
+        if refusal is not None:
+            return refusal
+        then()
+        return server.replica_waits.wait_for_all(replies[-1])
+
+    if server.slots is None:
+        return Ask(finish, writes=commands)
+    return Ask(finish, awaited=server.groups.later(server.groups.change_shared(commands)))
 
 
 def _line(user: User, payloads: str = "") -> bytes:

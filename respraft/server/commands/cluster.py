@@ -1,9 +1,10 @@
 """CLUSTER: clients in Cluster mode find the nodes.
 
-All slots belong to the leader, and the other nodes are its replicas. So clients in this mode send writes to
-the leader, may read from all nodes, and ask again when the leader has died. Any node would do, and none ever
-answers with MOVED.
+Each Raft group is a shard, with its leader as the master and its other nodes as replicas. So clients in this
+mode send writes to the leader, may read from all nodes, and ask again when the leader has died. Any node of
+the group would do. A cluster that is not sharded is one shard with all slots.
 
+A node shows its own group as it sees it now, and other groups by their cards (`keyspace/shard_map.py`).
 A replica that is silent or not ready is left out (`replica/readiness.py`). The leader never is: clients
 refuse a cluster in which a slot has no master.
 """
@@ -11,17 +12,17 @@ refuse a cluster in which a slot has no master.
 import hashlib
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
-from respraft.commands.cluster import SLOTS
 from respraft.config import parse_address
 from respraft.engine.catalog.definition import ADMIN, LOADING, STALE, Args, command
 from respraft.engine.catalog.documentation import help_reply
+from respraft.keyspace.shard_map import SLOTS, Card, GroupNode, SlotRange
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, no_leader, quoted
 from respraft.resp.replies import Reply, Verbatim
+from respraft.server.cluster.groups import card_of
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
-from respraft.server.stats.status import MemberStatus, NodeStatus
 
 Local: TypeAlias = Callable[[ServerView, ClientView, Args], LocalReply]
 
@@ -40,7 +41,7 @@ _HELP: Final = (
     "MYID",
     "    Return the node id.",
     "MYSHARDID",
-    "    Return the id of the only shard.",
+    "    Return the id of this node's shard.",
     "NODES",
     "    Return cluster configuration seen by node. Output format:",
     "    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
@@ -52,6 +53,30 @@ _HELP: Final = (
     "SHARDS",
     "    Return information about slot range mappings and the nodes associated with them.",
 )
+
+
+class _Shard(NamedTuple):
+    """A group, as CLUSTER shows it."""
+
+    name: str
+    """The names of its nodes derive from this."""
+    card: Card
+    ranges: list[SlotRange]
+    offsets: dict[int, int]
+    """The end of each node's log, as far as it is known."""
+    down: list[int]
+    """Nodes without a link."""
+    myself: int = NOBODY
+
+    def listed(self) -> list[GroupNode]:
+        """Return the nodes that clients can reach, the master first. Raises ReplyError if there is none."""
+        nodes = sorted(self.card.nodes, key=lambda node: node.id != self.card.leader)
+        if not nodes or nodes[0].id != self.card.leader:
+            raise no_leader()
+        return [node for node in nodes if node.client and (node.ready or node is nodes[0])]
+
+    def name_of(self, node_id: int) -> bytes:
+        return node_name(self.name, node_id)
 
 
 def host_and_port(address: str) -> tuple[bytes, bytes]:
@@ -92,7 +117,7 @@ def _if_enabled(function: Local) -> Local:
 
     @wraps(function)
     def checked(server: ServerView, client: ClientView, args: Args) -> LocalReply:
-        if not server.config.client.cluster_replies:
+        if not server.config.client.cluster_replies and server.slots is None:
             raise ReplyError("ERR", "This instance has cluster support disabled")
         return function(server, client, args)
 
@@ -103,68 +128,77 @@ def _if_enabled(function: Local) -> Local:
 @_if_enabled
 @with_certain_leader
 def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return one range of all slots, with the leader as its master and the other nodes as replicas."""
-    status = server.stats.raft_status()
-    nodes = [
-        [host, int(port), node_name(status.cluster_id, member.id), []]
-        for member in _leader_first(status)
-        if member.connected or member.id == status.leader_id
-        for host, port in [host_and_port(member.client)]
-    ]
-    return [[0, SLOTS - 1, *nodes]]
+    """Return the ranges of slots. The leader of a group is the master, and its other nodes are replicas."""
+    ranges: list[list[Any]] = []
+    for shard in _shards(server):
+        nodes = [[_host(node), _port(node), shard.name_of(node.id), []] for node in shard.listed()]
+        ranges += [[each.first, each.last, *nodes] for each in shard.ranges]
+    return sorted(ranges, key=lambda each: each[0])
 
 
 @command("CLUSTER|SHARDS", arity=2, flags=STALE, differs=True)
 @_if_enabled
 @with_certain_leader
 def shards(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return one shard of all slots, with the leader as its master and the other nodes as replicas."""
-    status = server.stats.raft_status()
-    return [{b"slots": [0, SLOTS - 1], b"nodes": [_node(status, member) for member in _leader_first(status)]}]
+    """Return a shard for each group, with its leader as the master and its other nodes as replicas."""
+    return [
+        {
+            b"slots": [slot for each in shard.ranges for slot in (each.first, each.last)],
+            b"nodes": [_node(shard, node) for node in shard.listed()],
+        }
+        for shard in _shards(server)
+    ]
 
 
 @command("CLUSTER|NODES", arity=2, flags=STALE, differs=True)
 @_if_enabled
 def nodes(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """List the members. The leader is the master of all slots, and the epoch is the Raft term."""
-    status = server.stats.raft_status()
-    members = _leader_first(status)
-    # Clients rely on the line with `myself`.
-    members += [
-        each for each in status.members if each.id == status.node_id and each.client and each not in members
-    ]
-    return Verbatim("txt", b"".join([_line(status, member) for member in members]))
+    """List the nodes. The leader of a group is the master of its slots, and the epoch is the Raft term."""
+    lines = []
+    for shard in _shards(server):
+        listed = shard.listed()
+        # Clients rely on the line with `myself`.
+        listed += [node for node in shard.card.nodes if node.id == shard.myself and node not in listed]
+        lines += [_line(shard, node) for node in listed if node.client]
+    return Verbatim("txt", b"".join(lines))
 
 
 @command("CLUSTER|REPLICAS", arity=3, flags=ADMIN | STALE, differs=True)
 @command("CLUSTER|SLAVES", arity=3, flags=ADMIN | STALE, differs=True)
 @_if_enabled
 def replicas(server: ServerView, _client: ClientView, args: Args) -> Reply:
-    """List the other members, given the id of the leader."""
-    status = server.stats.raft_status()
-    names = {node_name(status.cluster_id, member.id): member for member in status.members}
-    if args[2] not in names:
-        raise ReplyError("ERR", f"Unknown node {quoted(args[2])}")
-    if names[args[2]].id != status.leader_id:
-        raise ReplyError("ERR", "The specified node is not a master")
-    return [_line(status, member).rstrip() for member in _leader_first(status)[1:]]
+    """List the other members of a group, given the id of its leader."""
+    for shard in _shards(server):
+        for node in shard.card.nodes:
+            if shard.name_of(node.id) != args[2]:
+                continue
+            if node.id != shard.card.leader:
+                raise ReplyError("ERR", "The specified node is not a master")
+            return [_line(shard, each).rstrip() for each in shard.listed()[1:]]
+    raise ReplyError("ERR", f"Unknown node {quoted(args[2])}")
 
 
 @command("CLUSTER|INFO", arity=2, flags=STALE, differs=True)
 @_if_enabled
 def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return `cluster_state:ok` while this node is ready. The epoch is the Raft term."""
-    status = server.stats.raft_status()
-    usable = 0 if status.unready else SLOTS
+    """Return `cluster_state:ok` while this node is ready, even if another group fails. Epochs are terms."""
+    status, found = server.stats.raft_status(), _shards(server)
+    silent = [
+        each
+        for shard in found
+        if shard.card.leader in shard.down and not shard.myself
+        for each in shard.ranges
+    ]
+    usable = 0 if status.unready else SLOTS - sum([each.last + 1 - each.first for each in silent])
     fields = {
-        "cluster_state": "ok" if usable else "fail",
+        "cluster_state": "fail" if status.unready else "ok",
         "cluster_slots_assigned": SLOTS,
         "cluster_slots_ok": usable,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": SLOTS - usable,
-        "cluster_known_nodes": len(status.members),
-        "cluster_size": 1,
-        "cluster_current_epoch": status.term,
+        "cluster_known_nodes": sum([len(shard.card.nodes) for shard in found]),
+        "cluster_size": sum([bool(shard.ranges) for shard in found]),
+        "cluster_current_epoch": max([shard.card.term for shard in found]),
         "cluster_my_epoch": status.term,
         "cluster_stats_messages_sent": 0,
         "cluster_stats_messages_received": 0,
@@ -176,34 +210,34 @@ def info(server: ServerView, _client: ClientView, _args: Args) -> Reply:
 @command("CLUSTER|MYID", arity=2, flags=STALE, differs=True)
 @_if_enabled
 def myid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return 40 hex digits that are derived from the cluster id and the node id."""
-    status = server.stats.raft_status()
-    return node_name(status.cluster_id, status.node_id)
+    """Return 40 hex digits that are derived from the cluster, the group and the node id."""
+    own = _own(server)
+    return own.name_of(own.myself)
 
 
 @command("CLUSTER|MYSHARDID", arity=2, flags=LOADING | STALE, differs=True)
 @_if_enabled
 def myshardid(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """Return 40 hex digits that are derived from the cluster id. All nodes are in this one shard."""
-    return node_name(server.stats.raft_status().cluster_id, NOBODY)
+    """Return 40 hex digits that are derived from the cluster and the group."""
+    return _own(server).name_of(NOBODY)
 
 
 @command("CLUSTER|LINKS", arity=2, flags=STALE, differs=True)
 @_if_enabled
 def links(server: ServerView, _client: ClientView, _args: Args) -> Reply:
-    """List the connected members. Times and buffer sizes are 0."""
-    status = server.stats.raft_status()
+    """List the connected members of this node's group. Times and buffer sizes are 0."""
+    own = _own(server)
     return [
         {
             b"direction": b"to",
-            b"node": node_name(status.cluster_id, member.id),
+            b"node": own.name_of(node.id),
             b"create-time": 0,
             b"events": b"rw",
             b"send-buffer-allocated": 0,
             b"send-buffer-used": 0,
         }
-        for member in status.members
-        if member.connected and member.id != status.node_id
+        for node in own.card.nodes
+        if node.id not in (own.myself, *own.down)
     ]
 
 
@@ -213,50 +247,69 @@ def help_(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     return help_reply("CLUSTER", _HELP, server.compat)
 
 
-def _leader_first(status: NodeStatus) -> list[MemberStatus]:
-    """Return the members that clients can reach. Raises ReplyError if there is no leader."""
-    members = sorted(status.members, key=lambda member: member.id != status.leader_id)
-    if not members or members[0].id != status.leader_id:
-        raise no_leader()
+def _own(server: ServerView) -> _Shard:
+    status, found = server.stats.raft_status(), server.slots
+    name, group, ranges = status.cluster_id, 0, [SlotRange(0, SLOTS - 1, 0)]
+    if found is not None:
+        name, group, ranges = f"{found.map.name}/{found.group}", found.group, found.map.ranges_of(found.group)
+    offsets = {member.id: member.match_index or 0 for member in status.members}
+    down = [member.id for member in status.members if not member.connected]
+    return _Shard(name, card_of(status, group), ranges, offsets, down, status.node_id)
+
+
+def _shards(server: ServerView) -> list[_Shard]:
+    """Return all groups. The nodes of a silent one count as down."""
+    if server.slots is None:
+        return [_own(server)]
+    known = server.slots.map
     return [
-        member
-        for member in members
-        if member.client and (member.id == status.leader_id or not member.problem)
+        _own(server)
+        if group == known.group
+        else _Shard(
+            f"{known.name}/{group}",
+            card,
+            known.ranges_of(group),
+            {},
+            [node.id for node in card.nodes if group in known.silent],
+        )
+        for group, card in known.cards.items()
     ]
 
 
-def _node(status: NodeStatus, member: MemberStatus) -> dict[bytes, Any]:
-    host, port = host_and_port(member.client)
+def _host(node: GroupNode) -> bytes:
+    return host_and_port(node.client)[0]
+
+
+def _port(node: GroupNode) -> int:
+    return parse_address(node.client)[1]
+
+
+def _node(shard: _Shard, node: GroupNode) -> dict[bytes, Any]:
     return {
-        b"id": node_name(status.cluster_id, member.id),
-        b"port": int(port),
-        b"ip": host,
-        b"endpoint": host,
-        b"role": b"master" if member.id == status.leader_id else b"replica",
-        b"replication-offset": member.match_index or 0,
-        b"health": b"online" if member.connected else b"fail",
+        b"id": shard.name_of(node.id),
+        b"port": _port(node),
+        b"ip": _host(node),
+        b"endpoint": _host(node),
+        b"role": b"master" if node.id == shard.card.leader else b"replica",
+        b"replication-offset": shard.offsets.get(node.id, 0),
+        b"health": b"fail" if node.id in shard.down else b"online",
     }
 
 
-def _line(status: NodeStatus, member: MemberStatus) -> bytes:
+def _line(shard: _Shard, node: GroupNode) -> bytes:
     """Return what CLUSTER NODES tells about a node."""
-    leads = member.id == status.leader_id
-    host, port = host_and_port(member.client)
-    flags = ["myself"] if member.id == status.node_id else []
-    flags += [
-        "master" if leads else "slave",
-        *([] if member.connected and (leads or not member.problem) else ["fail"]),
-    ]
-    master = b"-" if leads else node_name(status.cluster_id, status.leader_id)
-    link = b"connected" if member.connected else b"disconnected"
-    return b"%b %b:%b@%b %b %b 0 0 %d %b%b\n" % (
-        node_name(status.cluster_id, member.id),
-        host,
-        port,
-        port,
+    leads, is_down = node.id == shard.card.leader, node.id in shard.down
+    flags = ["myself"] * (node.id == shard.myself) + ["master" if leads else "slave"]
+    flags += ["fail"] * (is_down or not (leads or node.ready))
+    ranges = [f" {r.first}-{r.last}" if r.last > r.first else f" {r.first}" for r in shard.ranges if leads]
+    return b"%b %b:%d@%d %b %b 0 0 %d %b%b\n" % (
+        shard.name_of(node.id),
+        _host(node),
+        _port(node),
+        _port(node),
         ",".join(flags).encode(),
-        master,
-        status.term,
-        link,
-        b" 0-%d" % (SLOTS - 1) if leads else b"",
+        b"-" if leads else shard.name_of(shard.card.leader),
+        shard.card.term,
+        b"disconnected" if is_down else b"connected",
+        "".join(ranges).encode(),
     )

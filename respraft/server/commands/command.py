@@ -4,7 +4,16 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from respraft.compat import Compat
-from respraft.engine.catalog.definition import LOADING, NO_MANDATORY_KEYS, STALE, Definition, command, keys_of
+from respraft.engine.catalog.definition import (
+    LOADING,
+    NO_MANDATORY_KEYS,
+    STALE,
+    WRAPPER_ARGUMENTS,
+    WRAPS,
+    Definition,
+    command,
+    keys_of,
+)
 from respraft.engine.catalog.documentation import (
     categories,
     command_docs,
@@ -15,6 +24,7 @@ from respraft.engine.catalog.documentation import (
 from respraft.engine.catalog.key_specs import KeyUse, counted_keys, key_uses
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.parsing.glob import compile_glob
+from respraft.engine.slot_check import with_wrapped
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import Reply, SetReply, SimpleString
 from respraft.server.commands.views import ClientView, ServerView
@@ -109,6 +119,11 @@ def _uses(table: CommandTable, args: list[bytes]) -> list[KeyUse]:
     definition = table.find(args)
     if definition is None:
         raise ReplyError("ERR", "Invalid command specified")
+    if definition.flags & WRAPS and len(args) > WRAPPER_ARGUMENTS:
+        calls = with_wrapped(definition, args, table.check)
+        uses = [use for each, call in calls for use in key_uses(each, call)]
+        if uses:
+            return uses
     if not definition.keys.step and definition.more_keys is None:
         raise ReplyError("ERR", "The command has no key arguments")
     if not definition.args_min <= len(args) <= definition.args_max:

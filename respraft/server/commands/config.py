@@ -5,7 +5,6 @@ others belong to this node (`settings.py`). They last until the node stops, unle
 """
 
 import logging
-from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -19,12 +18,11 @@ from respraft.keyspace.settings import LONG_TIMEOUT
 from respraft.raft.message import NOBODY
 from respraft.resp.errors import ReplyError, quoted, syntax_error
 from respraft.resp.replies import OK, Reply
-from respraft.server.commands.acl import set_rules
+from respraft.server.commands.acl import change_shared, rule_changes
 from respraft.server.commands.settings import SETTINGS, rewrite
 from respraft.server.commands.views import Ask, ClientView, LocalReply, ServerView
 from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIONS
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
-from respraft.server.runtime.deferred import Deferred
 from respraft.server.stats.status import NodeState
 
 _log: Final = logging.getLogger("respraft.server")
@@ -67,7 +65,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
     for name, value in changes.items():
         if name == PASSWORD and server.settings():
             rules = (b"resetpass", b">" + value) if value else (b"nopass",)
-            writes += set_rules(server, DEFAULT, rules).writes
+            writes += rule_changes(server, DEFAULT, rules)
         elif name in SETTINGS:
             config = SETTINGS[name].change(name, value, server.config)
             if name == NOTIFICATIONS and server.settings() and server.compat.replicates_notification_setting:
@@ -81,12 +79,7 @@ def set_(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
         writes.append([b"CONFIG", b"SET", *shared])
     if not writes:
         return _change_own(server, changes)
-
-    def finish(replies: Sequence[Reply]) -> Reply | Deferred:
-        refusal = next((reply for reply in replies if isinstance(reply, ReplyError)), None)
-        return refusal or server.replica_waits.wait_for_all(_change_own(server, changes))
-
-    return Ask(finish, writes=writes)
+    return change_shared(server, writes, lambda: _change_own(server, changes))
 
 
 @command("CONFIG|REWRITE", arity=2, flags=ADMIN | NO_SCRIPT | LOADING | STALE, differs=True)

@@ -15,8 +15,8 @@ from respraft.engine.catalog.definition import (
     Args,
     command,
 )
-from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int64
+from respraft.engine.slot_check import selected_database
 from respraft.resp.errors import (
     ReplyError,
     quoted,
@@ -51,7 +51,7 @@ def auth(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
 
 @command("HELLO", arity=-1, flags=NO_SCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, differs=True)
 def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
-    """Choose the protocol, log in and set the name. The mode is `standalone`; the role is as in ROLE."""
+    """Choose the protocol, log in and set the name. The mode is as in INFO, and the role as in ROLE."""
     protocol = _hello_protocol(args[1]) if len(args) > 1 else client.protocol
     name = client.name
     user = client.user
@@ -92,9 +92,9 @@ def hello(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
 
 
 @command("SELECT", arity=2, flags=LOADING | STALE | FAST)
-def select(_server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
+def select(server: ServerView, client: ClientView, args: list[bytes]) -> Reply:
     """Choose the database for the commands that follow."""
-    client.database = parse_database(args[1])
+    client.database = selected_database(args[1], server.slots)
     return OK
 
 
@@ -124,7 +124,7 @@ def readwrite(_server: ServerView, client: ClientView, _args: list[bytes]) -> Re
 
 @command("ASKING", arity=1, flags=FAST, differs=True)
 def asking(_server: ServerView, _client: ClientView, _args: list[bytes]) -> Reply:
-    """Do nothing, because no node redirects a client."""
+    """Do nothing, because no node answers with ASK."""
     return OK
 
 
@@ -178,7 +178,8 @@ def monitor(server: ServerView, client: ClientView, _args: Args) -> Reply:
 def _mode_and_role(server: ServerView, client: ClientView) -> dict[bytes, Reply]:
     if client.at_sentinel:
         return {b"mode": b"sentinel"}
-    return {b"mode": b"standalone", b"role": b"replica" if is_replica(server) else b"master"}
+    mode = b"standalone" if server.slots is None else b"cluster"
+    return {b"mode": mode, b"role": b"replica" if is_replica(server) else b"master"}
 
 
 def _hello_protocol(text: bytes) -> int:

@@ -6,6 +6,7 @@ the order of the client's commands. For example, SELECT applies to later command
 A local command is a function `fn(server, client, args) -> LocalReply` with the views of `views.py`.
 """
 
+from respraft.engine.access import admit
 from respraft.engine.catalog.definition import Args, Definition, Kind
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.resp.errors import ReplyError
@@ -21,6 +22,10 @@ def execute(server: ServerView, client: ClientView, args: Args, definition: Defi
     """
     stats = server.stats
     stats.local_commands += 1
+    slots = server.slots
+    if slots is not None and (rejection := admit(None, definition, args, False, slots, server.table.check)):
+        stats.meter.of(definition.name).rejected += 1
+        return rejection.error
     if definition.waits is not None:
         try:
             return server.blocked.wait(client, client.database, definition, args)

@@ -71,7 +71,7 @@ def _server(server: ServerView) -> Fields:
         "redis_version": server.compat.redis_version,
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
-        "redis_mode": "standalone",
+        "redis_mode": "standalone" if server.slots is None else "cluster",
         "respraft_version": version.VERSION,
         "respraft_build": version.kind(),
         "python_version": platform.python_version(),
@@ -330,8 +330,11 @@ def _cpu(server: ServerView) -> Fields:
     return fields
 
 
-def _cluster(_server: ServerView) -> Fields:
-    return {"cluster_enabled": 0}
+def _cluster(server: ServerView) -> Fields:
+    slots = server.slots
+    if slots is None:
+        return {"cluster_enabled": 0}
+    return {"cluster_enabled": 1, "cluster_group": slots.group, "cluster_groups": len(slots.map.cards)}
 
 
 def _keyspace(server: ServerView) -> Fields:

@@ -99,7 +99,8 @@ def _run(server: ServerView, client: ClientView, transaction: Transaction, caugh
         _check_selections(server, client, transaction)
         server.accounts.note_denials(client, transaction.commands)
     commands = all_attributed(client.user, transaction.commands)
-    command = encode_transaction(commands, transaction.databases, watch.watched())
+    databases = transaction.databases if server.slots is None else [client.database] * len(commands)
+    command = encode_transaction(commands, databases, watch.watched())
     return Ask(finish, writes=[command]) if transaction.writes else Ask(finish, reads=[command])
 
 

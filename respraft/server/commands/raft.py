@@ -49,6 +49,8 @@ _HELP: Final = (
     "    Remove a node. Its id is never used again. This also removes a node that is still catching up.",
     "SERVER LIST",
     "    Return id, client address, role and voter of each member.",
+    "SHARD STATUS | CHECK <map> | CREATE <map> | REPAIR <map>",
+    "    Show or form a sharded cluster. Use the program `respraft shard`, which sends these commands.",
     "SNAPSHOT NOW",
     "    Write the state of this node to disk, and remove the log entries that it contains. Entries that",
     "    connected followers still need stay. The node does this by itself after raft.compact_bytes of log.",

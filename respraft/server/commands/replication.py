@@ -1,8 +1,8 @@
 """ROLE, REPLICAOF, SLAVEOF, WAIT and WAITAOF.
 
 Each node takes writes. So clients see each node as a master, and the other nodes as its replicas: ROLE and
-INFO list those that WAIT can count (`server/cluster/wait_replicas.py`). With `client.follower_role`, only the
-leader is a master. No node can be made a replica.
+INFO list those that WAIT can count (`server/cluster/wait_replicas.py`). With `client.follower_role`, and in a
+sharded cluster, only the leader is a master. No node can be made a replica.
 """
 
 from respraft.config import REPLICA, parse_address
@@ -53,9 +53,8 @@ def role(server: ServerView, client: ClientView, _args: Args) -> Reply:
 
 def is_replica(server: ServerView) -> bool:
     """Tell whether this node calls itself a replica."""
-    return (
-        server.config.client.follower_role == REPLICA and server.stats.raft_status().role is not Role.LEADER
-    )
+    has_replicas = server.config.client.follower_role == REPLICA or server.slots is not None
+    return has_replicas and server.stats.raft_status().role is not Role.LEADER
 
 
 def info_fields(server: ServerView) -> dict[str, str | int]:

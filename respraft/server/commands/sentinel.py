@@ -11,6 +11,7 @@ that has no other commands, and says so in ROLE, HELLO and INFO.
 import asyncio
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from functools import wraps
 from typing import Any, Final
 
 from respraft.config import parse_address
@@ -69,9 +70,23 @@ def check_at_sentinel(
 def _sentinel(name: str, arity: int) -> Callable[[Function], Function]:
     arguments = [argument("master-name")] if arity == 3 else []
     flags = ADMIN | LOADING | STALE
-    return own_command(
+    define = own_command(
         f"SENTINEL|{name}", complexity="O(1)", group="sentinel", arguments=arguments, arity=arity, flags=flags
     )
+
+    def unless_sharded(function: Function) -> Function:
+        @wraps(function)
+        def checked(server: ServerView, client: ClientView, args: Args) -> Any:
+            if server.slots is not None:
+                raise ReplyError(
+                    "ERR", "this cluster is sharded, so it has no single master. Use Cluster mode"
+                )
+            return function(server, client, args)
+
+        define(checked)
+        return function
+
+    return unless_sharded
 
 
 @_sentinel("MASTERS", 2)

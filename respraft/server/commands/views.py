@@ -12,6 +12,7 @@ from respraft.config import Config
 from respraft.engine.acl.rules import User
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.table import CommandTable
+from respraft.keyspace.slots import Slots
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import Reply
 from respraft.server.clients.auth import Accounts
@@ -22,6 +23,7 @@ from respraft.server.clients.tracking import Tracking, TrackingTable
 from respraft.server.clients.watch import WatchedKeys
 from respraft.server.cluster.backup_source import BackupSource
 from respraft.server.cluster.fanout import FanOut
+from respraft.server.cluster.groups import Groups
 from respraft.server.cluster.kill import Kills
 from respraft.server.cluster.members import Cluster
 from respraft.server.cluster.sentinel_ports import SentinelPorts
@@ -192,6 +194,7 @@ class ServerView(Protocol):
     backups: BackupSource
     cluster: Cluster
     fanout: FanOut
+    groups: Groups
     kills: Kills
     replica_waits: ReplicaWaits
     sentinel_ports: SentinelPorts
@@ -204,6 +207,11 @@ class ServerView(Protocol):
     @property
     def compat(self) -> Compat:
         """The switches of the cluster's feature level, or of the one that a new cluster is about to have."""
+        ...
+
+    @property
+    def slots(self) -> Slots | None:
+        """The slots of this group, as this node knows them. None: the cluster is not sharded."""
         ...
 
     @property

@@ -76,7 +76,9 @@ class ClientConnection(ClientSocket):
         """
         parser = RequestParser(limits)
         most = server.config.client.group_commands_max
-        queue = RequestQueue(server.table, parser, most, server.stats.meter, server.may_only_read)
+        queue = RequestQueue(
+            server.table, parser, most, server.stats.meter, server.may_only_read, lambda: server.slots
+        )
         super().__init__(server, registry, parser, queue)
         self.id = client_id
         self.name = b""

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
-from respraft.engine.access import admits_series
+from respraft.engine.access import admit, admits_series
 from respraft.engine.acl.rules import User
 from respraft.engine.acl.users import DEFAULT, all_attributed, attributed, original
 from respraft.engine.catalog.definition import CALLS, Definition, Kind
@@ -29,6 +29,7 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import encode_transaction
+from respraft.keyspace.slots import Slots
 from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
@@ -117,6 +118,7 @@ class RequestQueue:
         group_commands_max: int,
         meter: Meter,
         may_only_read: Callable[[Command], bool] = lambda _args: False,
+        slots: Callable[[], Slots | None] = lambda: None,
     ) -> None:
         """Create an empty queue.
 
@@ -126,6 +128,7 @@ class RequestQueue:
             group_commands_max: Maximum number of commands in a group.
             meter: Counts the commands that are answered without running.
             may_only_read: Tells whether a script should run without a log entry.
+            slots: Returns the slots of this group, if the cluster is sharded.
         """
         self.commands: list[Command] = []
         """The parsed commands in order. `clear` replaces this list, so a caller may iterate over it
@@ -152,6 +155,7 @@ class RequestQueue:
         self._position = 0
         self._group_commands_max = group_commands_max
         self._may_only_read = may_only_read
+        self._slots = slots
         self._group_max = GROUP_COMMANDS_START
 
     @property
@@ -280,10 +284,14 @@ class RequestQueue:
         Returns:
             The position of that command, and its definition or refusal. None: the queue has ended.
         """
-        queue, check = self.commands, self.check
+        queue, check, slots = self.commands, self.check, self._slots()
         for position in range(start, len(queue)):
             args = queue[position]
             definition = check(args)
+            if slots is not None and isinstance(definition, Definition) and definition.name not in AT_ONCE:
+                rejection = admit(None, definition, args, False, slots, self._table.check)
+                if rejection is not None:
+                    return position, rejection.error
             if isinstance(definition, ReplyError) or definition.kind is Kind.LOCAL:
                 return position, definition
             reply = transaction.add(definition, args)

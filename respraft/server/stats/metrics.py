@@ -453,6 +453,27 @@ PEER_ROUND_TRIP_SECONDS: Final = Gauge(
     registry=REGISTRY,
 )
 
+# --- Sharding -------------------------------------------------------------------------------------------
+
+SHARD_OWN: Final = Gauge(
+    "respraft_shard_own",
+    "1 for the group of this node, 0 for the other groups. Only a sharded cluster has these metrics.",
+    ["group"],
+    registry=REGISTRY,
+)
+SHARD_SLOTS: Final = Gauge("respraft_shard_slots", "Hash slots of a group.", ["group"], registry=REGISTRY)
+SHARD_READY_NODES: Final = Gauge(
+    "respraft_shard_ready_nodes",
+    "Nodes of a group that serve clients, as its leader says. 0: it does not answer this node's group.",
+    ["group"],
+    registry=REGISTRY,
+)
+SHARD_DROPPED_MESSAGES: Final = Counter(
+    "respraft_shard_dropped_messages",
+    "Messages of PUBLISH that another group did not get, because it was down or too slow.",
+    registry=REGISTRY,
+)
+
 # --- The process ----------------------------------------------------------------------------------------
 
 LOOP_LAG_SECONDS: Final = Histogram(

@@ -185,7 +185,7 @@ def test_a_closed_pipe_is_a_failure_of_one_line(
 ) -> None:
     reader, writer = os.pipe()
     os.close(reader)
-    replies = (b"+PONG\r\n", b"$0\r\n\r\n")
+    replies = (b"+PONG\r\n", b"$0\r\n\r\n", b"$0\r\n\r\n")
     with os.fdopen(writer, "w") as pipe, answering(*replies) as address, monkeypatch.context() as patch:
         patch.setattr(sys, "stdout", pipe)
         assert main(["bigkeys", address, "--json"]) == 1

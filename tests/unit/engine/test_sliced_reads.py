@@ -5,7 +5,6 @@ from collections.abc import Iterator
 import pytest
 
 from respraft.commands import sorted_set_ranges
-from respraft.commands.cluster import slot_of
 from respraft.commands.registry import lookup
 from respraft.costs import READ_ELEMENT_BYTES
 from respraft.engine import budget
@@ -16,6 +15,7 @@ from respraft.engine.multi import encode_transaction
 from respraft.engine.outcomes import Observed
 from respraft.engine.scripts.observations import Observations
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.slots import slot_of
 from respraft.replica.columns import UNIFORM_MIN
 from respraft.replica.state_machine import ContinueLater, InWorker
 from respraft.resp.errors import ReplyError

@@ -330,6 +330,7 @@ class FakeServer:
 
     now_ms = 90_500.0
     compat = CURRENT
+    slots = None
 
     def __init__(
         self,

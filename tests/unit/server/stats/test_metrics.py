@@ -41,8 +41,11 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_writes_blocked",
     "respraft_feature_level",
     "respraft_build_info",
+    "respraft_shard_own",
+    "respraft_shard_slots",
+    "respraft_shard_ready_nodes",
 }
-LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS = {"cause", "command", "family", "group", "kind", "outcome", "part", "peer", "version", "le"}
 
 
 @pytest.fixture

@@ -1,0 +1,233 @@
+"""A group of a sharded cluster admits commands by their slots, keeps its slot index, and takes late news."""
+
+import random
+import shlex
+
+import pytest
+from msgspec import msgpack
+from msgspec.structs import replace
+
+from respraft.commands.registry import lookup
+from respraft.commands.shards import Relayed, Shared
+from respraft.config.keys import Given
+from respraft.config.loader import load
+from respraft.engine.effects import FOR_ALL_GROUPS, MESSAGE
+from respraft.engine.multi import Watched, encode_transaction
+from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace import keyspace as keyspace_module
+from respraft.keyspace.record import PLACE_BYTES, RECORDS, SLOT_INDEX
+from respraft.keyspace.shard_map import Card, GroupNode, ShardMap, SlotRange
+from respraft.keyspace.slots import by_slot, slot_of
+from respraft.resp.errors import ReplyError
+from respraft.resp.replies import OK, RESP2, encode
+from respraft.storage.state_memory import MemoryStateStore
+from tests.support.long_commands import apply_entry
+
+CARDS = {g: Card(g, g, 1, 1, (GroupNode(1, f"h{g}:1", f"h{g}:2", ready=True),)) for g in (1, 2)}
+MAP = ShardMap("name", (SlotRange(0, 8191, 1), SlotRange(8192, 16383, 2)), CARDS, group=1)
+MOVED = ReplyError("MOVED", "15495 h2:1")  # "a" is in group 2; "b" and "c" are in two slots of group 1.
+
+
+class Group:
+    def __init__(self, number=1):
+        self.store, self.index, self.time_ms = MemoryStateStore(), 0, 1000
+        self.machine = KeyspaceMachine(self.store, lookup=lookup)
+        self.machine.use_level(4)
+        self.machine.want_effects(MESSAGE)
+        assert self("SHARD CREATE", replace(MAP, group=number)) == 1
+
+    def all(self, commands, database=0):
+        self.index += 1
+        replies, self.effects = apply_entry(self.machine, self.index, self.time_ms, commands, database)
+        return replies
+
+    def __call__(self, line, *structs, database=0):
+        return self.all([[*map(str.encode, shlex.split(line)), *map(msgpack.encode, structs)]], database)[0]
+
+    def rows(self, kind):
+        self.machine.flush()
+        return [key[2:] for key, _ in self.store.iterate(kind + b"\0", kind + b"\1")]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "SET a v",
+        "GET a",
+        "MSET a 1 {a}x 2",
+        "EVAL x 1 a",
+        "RAFT.IF a 0 PING",
+        "RAFT.ONCE c 1 RAFT.IF a 0 DEL a",
+    ],
+)
+def test_a_foreign_key_is_moved(line):
+    assert Group()(line) == MOVED
+
+
+@pytest.mark.parametrize(
+    "line", ["MGET b c", "MGET a b", "RAFT.IF b 0 SET c v", "SORT b STORE c", "EVAL x 2 b c"]
+)
+def test_two_slots_are_refused_even_in_one_group(line):
+    assert Group()(line).code == "CROSSSLOT"
+
+
+def test_a_series_runs_only_its_own_keys():
+    replies = Group().all([[b"SET", key, b"v"] for key in [b"b", b"a", b"c"] * 20])
+    assert replies == [OK, MOVED, OK] * 20
+
+
+def test_a_full_disk_does_not_hide_where_a_key_is():
+    group = Group()
+    group("SHORTAGE BEGIN 1")
+    assert [group("SET a v"), group("RAFT.ONCE c 1 SET a v")] == [MOVED] * 2
+    assert group("SET b v").code == group("RAFT.ONCE c 1 SET b v").code == "OOM"
+
+
+def test_a_transaction_is_checked_as_a_whole():
+    def run(keys, watched=()):
+        commands = [[b"INCR", key] for key in keys]
+        command = encode_transaction(commands, [0] * len(keys), [Watched(0, key, 0) for key in watched])
+        return Group().all([command])[0]
+
+    assert run([b"a"]) == run([b"b"], [b"a"]) == MOVED
+    assert run([b"b", b"c"]).code == "CROSSSLOT"
+    assert run([b"b", b"b"], [b"c"]) == [1, 2]
+
+
+def test_once_keeps_a_record_for_each_slot_and_none_of_a_redirection():
+    group = Group()
+    assert group("RAFT.ONCE id 1 INCR a") == MOVED
+    lines = ["5 INCR b", "2 INCR c", "5 INCR b", "9 INCR b", "2 INCR c"]
+    replies = [encode(group(f"RAFT.ONCE id {line}"), RESP2) for line in lines]
+    assert replies == [b":%d\r\n" % number for number in (1, 1, 1, 2, 1)]
+    assert "needs a command with a key" in group("RAFT.ONCE id 10 FLUSHALL").text
+
+
+@pytest.mark.parametrize(
+    ("script", "expected"),
+    [
+        ("return redis.call('INCR', 'c')", 1),
+        ("return redis.call('INCR', 'a')", "non local key"),
+        ("return redis.call('MGET', 'b', 'c')", "Command 'mget' in script"),
+        ("#!lua\nreturn redis.call('INCR', 'c')", "do not hash to the same slot"),
+        ("#!lua flags=allow-cross-slot-keys\nreturn redis.call('INCR', 'c')", 1),
+        ("#!lua flags=no-cluster\nreturn 1", "'no-cluster' flag"),
+        ("return redis.call('SELECT', 1)", "SELECT is not allowed"),
+    ],
+)
+def test_a_script_is_never_told_moved(script, expected):
+    [reply] = Group().all([[b"EVAL", script.encode(), b"1", b"b"]])
+    assert reply == expected or (reply.code == "ERR" and expected in reply.text)
+
+
+def test_there_is_one_database_and_sort_stays_in_its_slot():
+    group = Group()
+    for line in (
+        "MOVE b 1",
+        "SWAPDB 0 1",
+        "COPY b {b}x DB 1",
+        "SORT b BY w_*",
+        "SORT b GET {c}*",
+        "SORT b GET *{b}",
+    ):
+        assert "cluster mode" in group(line).text.lower()
+    assert group("SORT b BY {b}w_* GET # GET {b}*->f") == group("SORT b BY nosort") == []
+    assert "SELECT 0" in group("SET b v", database=3).text
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_slot_index_has_exactly_the_keys(seed, monkeypatch):
+    monkeypatch.setattr(keyspace_module, "SORTED_ROWS_MIN", 4)
+    group, rng = Group(), random.Random(seed)
+    keys = [f"{{{tag}}}{number}" for tag in "bcf" for number in range(12)]
+    lines = [
+        "SET {0} v",
+        "SET {0} v PX 20",
+        "DEL {0}",
+        "RENAME {0} {1}",
+        "COPY {0} {1}",
+        "LPUSH {0} v",
+        "LPOP {0}",
+    ]
+    lines += ["HSET {0} f v", "HPEXPIRE {0} 10 FIELDS 1 f", "EVAL \"redis.call('DEL', KEYS[1])\" 1 {0}"]
+    for _ in range(300):
+        group.time_ms += rng.randrange(10)
+        if rng.random() < 0.1:
+            group.all([[b"SET", key.encode(), b"v"] for key in rng.choices(keys, k=20)])
+        else:
+            group("FLUSHALL" if rng.random() < 0.02 else rng.choice(lines).format(*rng.sample(keys, 2)))
+        group.machine.expire(group.index, group.time_ms)
+        group.machine.commit({})
+        counts = [group(f"CLUSTER COUNTKEYSINSLOT {slot_of(tag)}") for tag in (b"b", b"c", b"f")]
+        assert sum(counts) == group("DBSIZE")
+        if rng.random() < 0.1:
+            assert group.rows(SLOT_INDEX) == sorted(by_slot(key[PLACE_BYTES:]) for key in group.rows(RECORDS))
+            group.machine.restore(group.store)
+
+
+def test_a_write_that_is_undone_and_runs_in_a_worker_leaves_the_index_exact():
+    group = Group()
+    script = (
+        "redis.call('FLUSHALL') for i = 1, 3 do redis.call('SET', '{b}' .. i, 1) end for i = 1, 2e7 do end"
+    )
+    group("SET c v")
+    assert group(f'EVAL "{script}" 1 b') is None
+    assert group(f"CLUSTER GETKEYSINSLOT {slot_of(b'b')} 2") == [b"{b}1", b"{b}2"]
+    assert group.rows(SLOT_INDEX) == [by_slot(b"{b}%d" % number) for number in (1, 2, 3)]
+
+
+def test_a_map_is_created_once_and_only_without_keys():
+    group = Group()
+    assert group("SHARD CREATE", MAP) == 0
+    assert "already" in group("SHARD CREATE", replace(MAP, name="other")).text
+    group.machine = KeyspaceMachine(MemoryStateStore(), lookup=lookup)
+    group.machine.use_level(4)
+    group("SET k v", database=5)
+    assert "has keys" in group("SHARD CREATE", MAP).text and group.machine.slots is None
+
+
+def test_late_cards_change_nothing():
+    group = Group()
+    moved = replace(CARDS[2], version=3, nodes=(GroupNode(1, "[::1]:7", "[::1]:8", ready=True),))
+    assert [group("SHARD LEARN", [card]) for card in (moved, replace(CARDS[2], version=2))] == [1, 0]
+    assert group("GET a") == ReplyError("MOVED", "15495 ::1:7")
+    assert group("SHARD LEARN", [replace(CARDS[1], version=9)]) == 0
+    terms = [group("SHARD CARD", replace(CARDS[1], term=term), ()) for term in (3, 3, 2, 4)]
+    assert terms == [1, 1, 1, 2]
+
+
+def test_only_group_1_changes_users_and_the_others_take_newer_ones():
+    first, second = Group(), Group(2)
+    assert second("ACL SETUSER ann off on").code == "TRYAGAIN"
+    first("ACL SETUSER ann off on")
+    old = msgpack.decode(first("SHARD SHARED"), type=Shared)
+    first("ACL DELUSER ann")
+    first("CONFIG SET stream-node-max-entries 5")
+    for shared in (old, msgpack.decode(first("SHARD SHARED"), type=Shared), old):
+        second("SHARD SHARE", shared)
+    assert second.machine.users.names() == [] and second.machine.settings() == first.machine.settings()
+
+
+def test_a_relayed_message_is_published_once_and_not_relayed_again():
+    group = Group()
+    messages = [Relayed((7, number), b"channel", b"%d" % number) for number in range(3)]
+    group("SHARD PUBLISH 2", messages[:2])
+    assert group("SHARD PUBLISH 2", messages) == 1
+    assert [(each.kind, each.text) for each in group.effects] == [(MESSAGE, b"2")]
+    group("PUBLISH channel own")
+    assert group.effects[0].kind == MESSAGE | FOR_ALL_GROUPS
+
+
+def test_all_groups_of_a_host_have_their_own_ports_and_paths(tmp_path):
+    def config(group):
+        given = {"node.group": group, "node.id": 2, "cluster.members": "1=127.0.0.1:7001,2=127.0.0.1:7002"}
+        given |= {"node.data_dir": tmp_path, "backup.directory": "/b", "client.unixsocket": "/s"}
+        return load(None, {}, {key: Given(str(value), "a flag") for key, value in given.items()})
+
+    configs = [config(group) for group in range(1, 101)]
+    assert len({address for each in configs for address in each.listeners.values()}) == 300
+    third = configs[2]
+    assert third.announced == ("127.0.0.1:7122", "127.0.0.1:7022") and third.client.unixsocket == "/s-3"
+    assert (third.node.data_dir, third.backup.directory) == (tmp_path / "group-3", "/b/group-3")
+    (tmp_path / "raft").mkdir()
+    assert config(1).node.data_dir == tmp_path
