@@ -1,0 +1,171 @@
+"""Growth with the Raft groups of a sharded cluster, and what sharding costs: `python -m benchmarks.groups`.
+
+Each group is one node, pinned to a core. Clients send long pipelines that were encoded before, and only count
+the lines of the replies, so the generator takes little of the cores.
+"""
+
+import argparse
+import os
+import selectors
+import socket
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from benchmarks.machine import end_servers_on_sigterm, family, family_cpu_seconds, stopped, wait_until_quiet
+from respraft import version
+from respraft.keyspace.shard_map import SLOTS
+from respraft.keyspace.slots import Slots, slot_of
+from respraft.net.client import packed
+from tests.integration.groups import Sharded
+from tests.integration.ports import LOOPBACK
+
+PIPELINE: Final = 200
+CLIENTS: Final = 4
+"""Of each group."""
+HASHES: Final = 20_000
+"""Of each group."""
+VALUE: Final = b"v" * 100
+SETTINGS: Final = {"node": {"memory_bytes": 2 << 30}}
+
+UNSHARDED: Final = 0
+
+
+class Subject:
+    """A cluster with so many groups, or an unsharded one."""
+
+    def __init__(self, stack: ExitStack, directory: Path, groups: int) -> None:
+        self.cluster = stack.enter_context(
+            Sharded(directory, groups or 1, nodes=1, settings=SETTINGS)
+        ).start()
+        self.owners = Slots(self.cluster.create().map).owners if groups else b"\1" * SLOTS
+        cores = sorted(os.sched_getaffinity(0))
+        self.nodes = [group.pid(1) for group in self.cluster.groups.values()]
+        for place, pid in enumerate(self.nodes):
+            for task in Path(f"/proc/{pid}/task").iterdir():
+                os.sched_setaffinity(int(task.name), {cores[place % len(cores)]})
+        self._numbers = count()
+        self.hashes = self.new_keys(HASHES)
+
+    def new_keys(self, each: int) -> dict[int, list[bytes]]:
+        """Return so many unused keys for each group."""
+        keys: dict[int, list[bytes]] = {group: [] for group in self.cluster.groups}
+        left = each * len(keys)
+        while left:
+            key = b"key:%012d" % next(self._numbers)
+            if len(own := keys[self.owners[slot_of(key)]]) < each:
+                own.append(key)
+                left -= 1
+        return keys
+
+    def send(self, commands: dict[int, list[bytes]]) -> float:
+        """Send each group its commands. Return the seconds until the last reply."""
+        with selectors.DefaultSelector() as waiting, ExitStack() as connections:
+            began_s = time.perf_counter()
+            for group, own in commands.items():
+                pipelines = (own[at : at + PIPELINE] for at in range(0, len(own), PIPELINE))
+                for _ in range(CLIENTS):
+                    client = connections.enter_context(
+                        socket.create_connection((LOOPBACK, self.cluster.port(group)))
+                    )
+                    exchange = _exchange(client, pipelines)
+                    if next(exchange, False):
+                        waiting.register(client, selectors.EVENT_READ, exchange)
+            while waiting.get_map():
+                for ready, _ in waiting.select():
+                    if not next(ready.data, False):
+                        waiting.unregister(ready.fileobj)
+            return time.perf_counter() - began_s
+
+    def flush(self) -> None:
+        for group in self.cluster.groups.values():
+            with group.client(1) as client:
+                client.execute_command("RAFT.SNAPSHOT", "NOW")
+        wait_until_quiet(self.nodes)
+
+
+def _exchange(client: socket.socket, pipelines: Iterator[list[bytes]]) -> Iterator[bool]:
+    """Send pipelines one after the other. Yield before each read."""
+    for pipeline in pipelines:
+        client.sendall(b"".join(pipeline))
+        left = len(pipeline)
+        while left:
+            yield True
+            replies = client.recv(1 << 16)
+            assert replies and b"-" not in replies, replies
+            left -= replies.count(b"\n")
+
+
+def hsets(subject: Subject, requests: int, run: int) -> dict[int, list[bytes]]:
+    each = requests // len(subject.hashes)
+    return {
+        group: [packed(["HSET", keys[at % HASHES], "f", b"%d" % run + VALUE]) for at in range(each)]
+        for group, keys in subject.hashes.items()
+    }
+
+
+def new_strings(subject: Subject, requests: int, _run: int) -> dict[int, list[bytes]]:
+    keys = subject.new_keys(requests // len(subject.hashes))
+    return {group: [packed(["SET", key, VALUE]) for key in own] for group, own in keys.items()}
+
+
+def compare(
+    subjects: dict[int, Subject],
+    load: Callable[[Subject, int, int], dict[int, list[bytes]]],
+    options: argparse.Namespace,
+    *,
+    flushes: bool,
+) -> None:
+    """Print the medians of interleaved runs, and their ratios to the first subject in the same round."""
+    rates: dict[int, list[float]] = {groups: [] for groups in subjects}
+    cpu_us: dict[int, list[float]] = {groups: [] for groups in subjects}
+    for run in range(options.runs + 1):  # The first one warms up.
+        for groups, subject in subjects.items():
+            commands = load(subject, options.requests, run)
+            idle = [pid for other in subjects.values() if other is not subject for pid in other.nodes]
+            with stopped([each for pid in idle for each in family(pid)]):
+                before_s = family_cpu_seconds(subject.nodes)
+                took_s = subject.send(commands)
+                if flushes:
+                    subject.flush()
+                used_s = family_cpu_seconds(subject.nodes) - before_s
+                subject.flush()
+            if run:
+                rates[groups].append(options.requests / took_s)
+                cpu_us[groups].append(1e6 * used_s / options.requests)
+    for groups in subjects:
+        cells = [f"{groups} groups" if groups else "unsharded"]
+        for figures, form in ((rates, "{:,.0f} /s"), (cpu_us, "{:.1f} us")):
+            ratios = [
+                own / first for own, first in zip(figures[groups], next(iter(figures.values())), strict=True)
+            ]
+            spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+            cells += [form.format(statistics.median(figures[groups])), spread]
+        print("  ".join(cell.rjust(12) for cell in cells), flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--requests", type=int, default=320_000, help="of one run, for all groups together")
+    parser.add_argument("--groups", type=int, nargs="*", default=[2, 4, 16], help="to compare with one group")
+    options = parser.parse_args()
+    end_servers_on_sigterm()
+    print(f"respraft {version.VERSION} ({version.kind()}), {len(os.sched_getaffinity(0))} cores")
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
+        subjects = {n: Subject(stack, Path(directory, str(n)), n) for n in (1, UNSHARDED, *options.groups)}
+        for subject in subjects.values():
+            subject.send(hsets(subject, HASHES * len(subject.hashes), 0))
+        print("HSET of existing hashes: rate, and processor time of a command")
+        compare(subjects, hsets, options, flushes=False)
+        print("SET of new keys, with the flush of the state")
+        compare({n: subjects[n] for n in (UNSHARDED, 1)}, new_strings, options, flushes=True)
+
+
+if __name__ == "__main__":
+    main()
