@@ -97,8 +97,14 @@ class Found(NamedTuple):
 
 def _store_key(args: Args) -> list[bytes]:
     """Return the key after STORE or STOREDIST, if there is one."""
-    names = [place for place, arg in enumerate(args[:-1]) if arg.upper() in (b"STORE", b"STOREDIST")]
-    return [args[names[-1] + 1]] if names else []
+    keys: list[bytes] = []
+    at = 5  # A key or a member in front of the options may be called "store".
+    while at < len(args) - 1:
+        if args[at].upper() in (b"STORE", b"STOREDIST"):
+            at += 1
+            keys = [args[at]]
+        at += 1
+    return keys
 
 
 @command("GEOADD", arity=-5, flags=WRITE | DENY_OOM, keys=FIRST, work=4)

@@ -154,6 +154,8 @@ def test_only_what_must_be_checked_names_its_user() -> None:
     "text",
     [
         "GEORADIUS a 1 1 1 m STORE b STORE c",
+        "GEORADIUS a 1 1 1 m STORE store ASC",
+        "GEORADIUSBYMEMBER a store 1 m",
         "SORT a BY x STORE b STORE c",
         "SORT a STORE b BY store ALPHA",
         "XREADGROUP GROUP g c STREAMS a b 1 1",
