@@ -26,14 +26,13 @@ from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_k
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.glob import compile_filter, compile_glob
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.engine.slot_check import not_in_cluster
 from respraft.keyspace.cursors import short_page
 from respraft.keyspace.hashes import Hash
 from respraft.keyspace.record import DATABASES
 from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.rdb.primitives import as_integer
-from respraft.resp.errors import ReplyError, no_such_key, syntax_error
+from respraft.resp.errors import ReplyError, database_out_of_range, no_such_key, syntax_error
 from respraft.resp.replies import OK, SimpleString
 
 SCAN_COUNT: Final = 10
@@ -254,11 +253,11 @@ def _parse_copy_options(ctx: Context, args: list[bytes]) -> tuple[int, bool]:
         elif option == b"DB" and at + 1 < len(args):
             at += 1
             database = parse_database(args[at])
+            if database and ctx.keyspace.slots is not None:
+                raise database_out_of_range()
         else:
             raise syntax_error()
         at += 1
-    if database and ctx.keyspace.slots is not None:
-        raise not_in_cluster("Copying to another database")
     return database, replaces
 
 

@@ -131,7 +131,7 @@ def slots(server: ServerView, _client: ClientView, _args: Args) -> Reply:
     """Return the ranges of slots. The leader of a group is the master, and its other nodes are replicas."""
     ranges: list[list[Any]] = []
     for shard in _shards(server):
-        nodes = [[_host(node), _port(node), shard.name_of(node.id), []] for node in shard.listed()]
+        nodes = [[_host(node), _port(node), shard.name_of(node.id), {}] for node in shard.listed()]
         ranges += [[each.first, each.last, *nodes] for each in shard.ranges]
     return sorted(ranges, key=lambda each: each[0])
 

@@ -25,6 +25,8 @@ from respraft.server.pubsub.keyspace_notifications import SETTING as NOTIFICATIO
 from respraft.server.pubsub.keyspace_notifications import present_setting, to_number
 from respraft.server.stats.status import NodeState
 
+_IF_SHARDED: Final = {"cluster-enabled": "yes", "databases": "1"}
+
 _log: Final = logging.getLogger("respraft.server")
 
 PASSWORD: Final = "requirepass"
@@ -149,12 +151,13 @@ def _present_config(server: ServerView) -> Config:
 
 def _values(server: ServerView, wanted: dict[bytes, str]) -> Reply:
     config, shared = _present_config(server), server.settings()
-    return {
-        shown: str(
-            SETTINGS[name].show(config) if name in SETTINGS else shared[OLD_NAMES.get(name, name)]
-        ).encode()
-        for shown, name in wanted.items()
-    }
+
+    def value(name: str) -> object:
+        if name in _IF_SHARDED and server.slots is not None:
+            return _IF_SHARDED[name]
+        return SETTINGS[name].show(config) if name in SETTINGS else shared[OLD_NAMES.get(name, name)]
+
+    return {shown: str(value(name)).encode() for shown, name in wanted.items()}
 
 
 def _checked(names: list[str], args: Args) -> list[str]:

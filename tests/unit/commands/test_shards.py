@@ -125,13 +125,13 @@ def test_there_is_one_database_and_sort_stays_in_its_slot():
     for line in (
         "MOVE b 1",
         "SWAPDB 0 1",
-        "COPY b {b}x DB 1",
         "SORT b BY w_*",
         "SORT b GET {c}*",
         "SORT b GET *{b}",
     ):
         assert "cluster mode" in group(line).text.lower()
     assert group("SORT b BY {b}w_* GET # GET {b}*->f") == group("SORT b BY nosort") == []
+    assert group("COPY b {b}x DB 1").text == "DB index is out of range"
     assert "SELECT 0" in group("SET b v", database=3).text
 
 
