@@ -39,7 +39,7 @@ OPERATIONS_PER_KEY: Final = 150
 KINDS: Final = (b"r", b"r", b"c", b"e", b"e", b"l")
 """Registers, a counter, keys that expire, a lock: one of each generation."""
 TOTAL: Final = b"total"
-PAIR: Final = (b"pair:a", b"pair:b")
+PAIR: Final = (b"{pair}:a", b"{pair}:b")
 
 
 @dataclass(slots=True)
@@ -154,12 +154,15 @@ class Client(threading.Thread):
 
     def _connect(self) -> None:
         self._close()
-        self._node = self._rng.choice(self._places.serving())
+        self._node = self._choose()
         self._well = self._places.disturbances(self._node)
         try:
             self._connection = Connection(self._node.client_port, self.reply_s)
         except OSError:
             self._stopping.wait(RECONNECT_S)
+
+    def _choose(self) -> NodeProcess:
+        return self._rng.choice(self._places.serving())
 
     def _close(self) -> None:
         if self._connection is not None:

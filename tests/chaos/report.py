@@ -15,6 +15,7 @@ from benchmarks.picture import as_svg
 from respraft import version as build
 from tests.chaos.curves import figure_of
 from tests.chaos.faults import FAULTS
+from tests.chaos.groups import groups_apart
 from tests.chaos.results import RATE_MIN, Latencies, Round, rate
 from tests.integration.cluster import REPOSITORY
 
@@ -129,7 +130,7 @@ def _faults(rounds: list[Round]) -> str:
     for each in rounds:
         for name, waited_s in each.waits_s.items():
             waits_s[name] = max(waits_s[name], waited_s)
-    meaning = {fault.__name__: inspect.getdoc(fault) or "" for fault in FAULTS}
+    meaning = {fault.__name__: inspect.getdoc(fault) or "" for fault in (*FAULTS, groups_apart)}
     rows = [
         (name, meaning.get(name, ""), times, f"{waits_s[name]:.1f} s")
         for name, times in sorted(count.items())

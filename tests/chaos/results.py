@@ -69,6 +69,11 @@ class Round:
     load: float = 0.0
     """Load average of the machine over the last minute."""
 
+    def checked(self, name: str, compared: int, wrong: list[str]) -> None:
+        """Note a comparison, and what it has found."""
+        self.checks.append(Check(name, compared, len(wrong)))
+        self.anomalies += wrong
+
     @property
     def seconds(self) -> float:
         """How long the clients worked."""

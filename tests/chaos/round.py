@@ -61,13 +61,14 @@ def run(seed: int, directory: Path, seconds: float, plan: Plan) -> Round:
         result.load = os.getloadavg()[0]
         result.faults = world.faults
         result.waits_s = dict(record.waits_s)
-        _summarise(record, result)
+        summarise(record, result)
     if record.anomalies:
         (directory / "history.txt").write_text(check.history(record), encoding="utf-8")
     return result
 
 
-def _summarise(record: Record, result: Round) -> None:
+def summarise(record: Record, result: Round) -> None:
+    """Put the numbers of operations and their latencies into the result."""
     result.operations = record.codes["ok"]
     if record.latencies_s:
         result.total = Latencies.of(list(itertools.chain.from_iterable(record.latencies_s.values())))
@@ -90,7 +91,7 @@ def load(world: World) -> None:
             ask(b"CONFIG", b"SET", b"long-command-timeout", b"%d" % ledger.TIME_LIMIT_MS)
 
 
-def hurt(world: World, seed: int, seconds: float, watchers: Watchers) -> None:
+def hurt(world: World, seed: int, seconds: float, watchers: Watchers | None = None) -> None:
     """Cause faults until the round ends, one or several at a time."""
     chosen = [fault for fault in faults.possible(world) if fault.__name__ in world.plan.only]
     many = world.rng.choice((1, 1, 2))
@@ -114,7 +115,8 @@ def hurt(world: World, seed: int, seconds: float, watchers: Watchers) -> None:
     counted_s = time.monotonic()
     while time.monotonic() < ending_s and not world.over.wait(0.2):
         world.look_for_dead()
-        watchers.cover()
+        if watchers is not None:
+            watchers.cover()
         if time.monotonic() - counted_s > COUNT_S:
             world.count_evictions()
             counted_s = time.monotonic()
@@ -137,11 +139,7 @@ def recover(world: World) -> None:
 def judge(world: World, crowd: Crowd, result: Round) -> None:
     """Check the data of all nodes and the replies, and stop the cluster as an operator does."""
     record, members = world.record, sorted(world.members)
-
-    def checked(name: str, count: int, wrong: list[str]) -> None:
-        result.checks.append(Check(name, count, len(wrong)))
-        record.anomalies += wrong
-
+    checked = result.checked
     world.eventually(lambda: same_place(world, members), SAME_S, "all nodes have applied the same")
     world.count_evictions()
     evicted_kib = sum(world.evicted_bytes.values()) >> 10
@@ -156,21 +154,42 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
         states = {number: check.contents(world.cluster.nodes[number], database) for number in members}
         first = states[members[0]]
         checked("All nodes have the same keys and values", len(first), check.differences(states))
+    keys = judge_replies(record, first, result)
+    most = max(world.cluster.rss_bytes(number) for number in members)
+    if most > RSS_BYTES_MAX:
+        world.anomaly(f"a node holds {most >> 20} MiB")
+    judge_logs(world, result)
+    codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())
+    print(f"  {codes}; {keys}; {most >> 20} MiB")
+    print(f"  {crowd.jobs_delivered} jobs of the queue; row caches evicted {evicted_kib} KiB")
+    outcomes = ", ".join(f"{count} {outcome}" for outcome, count in sorted(crowd.ledger.outcomes.items()))
+    print(f"  long commands: {outcomes}")
+    for said, count in sorted(world.said.items()):
+        if not said.endswith(": OK"):
+            print(f"  said {count} times: {said}")
+
+
+def judge_replies(record: Record, state: dict[bytes, object], result: Round) -> str:
+    """Check the replies to plain commands against the data at the end. Return how many keys were judged."""
+    checked = result.checked
     stamp = next(record.stamps)
     judged = {operation.key for operation in record.operations}
-    last = [Operation((b"GET", key), stamp, None, stamp + 1, first.get(key)) for key in judged]  # type: ignore[arg-type]
+    last = [Operation((b"GET", key), stamp, None, stamp + 1, state.get(key)) for key in judged]  # type: ignore[arg-type]
     wrong, undecided = check.linearizable(record, last)
     checked("One order explains all replies about a key", len(record.operations), wrong)
     if undecided:
         result.checks.append(Check("Keys whose check took too long, so nobody knows", undecided, 0))
-    total = first.get(TOTAL, b"0")
+    total = state.get(TOTAL, b"0")
     assert isinstance(total, bytes)
     checked("Each acknowledged INCR counts once", int(total), check.counted_once(record, int(total)))
     checked("MSET is seen as a whole or not at all", len(record.pairs), check.pairs_agree(record))
-    most = max(world.cluster.rss_bytes(number) for number in members)
-    if most > RSS_BYTES_MAX:
-        world.anomaly(f"a node holds {most >> 20} MiB")
-    for number in members:
+    return f"{len(judged)} keys, {undecided} undecided"
+
+
+def judge_logs(world: World, result: Round) -> None:
+    """Stop the nodes as an operator does, and check what they have logged."""
+    checked = result.checked
+    for number in sorted(world.members):
         world.stop(number)
     logs = {number: check.ugly_lines(world.cluster.log_text(number)) for number in world.cluster.nodes}
     wrong = [f"node {number} logged:\n{lines}" for number, found in logs.items() for lines in found]
@@ -183,14 +202,6 @@ def judge(world: World, crowd: Crowd, result: Round) -> None:
         )[:2]
     ]
     checked("No node has differed from the others, unless a fault damaged its files", len(logs), wrong)
-    codes = ", ".join(f"{code} {count}" for code, count in record.codes.most_common())
-    print(f"  {codes}; {len(judged)} keys, {undecided} undecided; {most >> 20} MiB")
-    print(f"  {crowd.jobs_delivered} jobs of the queue; row caches evicted {evicted_kib} KiB")
-    outcomes = ", ".join(f"{count} {outcome}" for outcome, count in sorted(crowd.ledger.outcomes.items()))
-    print(f"  long commands: {outcomes}")
-    for said, count in sorted(world.said.items()):
-        if not said.endswith(": OK"):
-            print(f"  said {count} times: {said}")
 
 
 def same_place(world: World, members: list[int]) -> bool:

@@ -61,30 +61,32 @@ class Plan:
     """Latencies are summed up for intervals of this length."""
     firewall: Firewall | None = None
     """None: this host cannot drop packets."""
+    is_group: bool = False
+    """The cluster is a group of a sharded one. It has three nodes, and a proxy between them."""
 
 
 class World:
     """What a seed has drawn, running."""
 
-    def __init__(self, seed: int, directory: Path, plan: Plan) -> None:
-        """Draw nodes, limits, clocks and network, and start the cluster."""
+    def __init__(self, seed: int, directory: Path, plan: Plan, record: Record | None = None) -> None:
+        """Draw nodes, limits, clocks and network. The groups of a sharded cluster share a `record`."""
         self.directory: Final = directory
         self.rng: Final = random.Random(seed)
         self.plan: Final = plan
-        self.record: Final = Record(stall_s=4 * plan.election_s, slot_s=plan.slot_s)
+        self.record: Final = record or Record(stall_s=4 * plan.election_s, slot_s=plan.slot_s)
         self.faults: Final[list[Fault]] = []
         self.said: Final[Counter[str]] = Counter()  # What administrators were told.
         self.over: Final = threading.Event()
         self.long_command_wanted: Final = threading.Event()
         """Makes a client send its next long command now."""
         draw = self.rng
-        self.proxy: Final = Proxy(seed) if draw.random() < 0.7 else None
+        self.proxy: Final = Proxy(seed) if draw.random() < 0.7 or plan.is_group else None
         raft: dict[str, int | str] = dict(CUT_SOON) if draw.random() < 0.6 else {}
         if draw.random() < 0.2:
             raft["read_mode"] = "lease"
         if plan.election_s != ELECTION_S:
             raft["election_timeout_ms"] = int(1000 * plan.election_s)
-        self.size: Final = draw.choice((3, 3, 5))
+        self.size: Final = 3 if plan.is_group else draw.choice((3, 3, 5))
         clients, think_s = draw.choice((4, 8, 32)), draw.choice((0.002, 0.02, 0.05))
         self.clients: Final = plan.clients or clients
         self.think_s: Final = plan.think_s or think_s
@@ -291,7 +293,8 @@ class World:
 
     def writable(self, number: int) -> bool:
         """Whether a node takes a write."""
-        return self.ask(number, "SET", f"well:{number}", "yes") == "OK"
+        name = "PUBLISH" if self.plan.is_group else "SET"  # A key may belong to another group.
+        return self.ask(number, name, f"well:{number}", "yes") == "OK"
 
     def look_for_dead(self) -> None:
         """Nobody ends by himself. Who has is started again."""
