@@ -37,6 +37,7 @@ def calm(faults: Faults) -> Faults:
         late_requests=0.0,
         newer_batches=0.0,
         delay_tail=0.0,
+        cut_handovers=0.0,
         storage_crashes=0.0,
         slow_writes=0.0,
         failed_syncs=0.0,
@@ -194,6 +195,19 @@ class Chaos:
             others = [each for each in sorted(self._nodes) if each != victim]
             side = {victim, *rng.sample(others, rng.randint(0, max(0, (len(others) - 1) // 2)))}
         links = self._network.links.values()
+        self._cut_links([link for link in links if (link.sender in side) != (link.receiver in side)])
+
+    def cut_handover(self, leader: NodeId, target: NodeId) -> None:
+        """Separate a leader that has just sent TimeoutNow, and one follower, from the others.
+
+        Only the link to the target stays. So the leader is replaced, and does not hear of it. A random
+        partition would have to begin between the arrival of TimeoutNow and that of the vote request.
+        """
+        if any(link.cuts for link in self._network.links.values()):
+            return  # TimeoutNow is repeated, and a second cut would leave no majority.
+        followers = [each for each in sorted(self._nodes) if each not in (leader, target)]
+        side = {leader, *self._rng.sample(followers, min(1, len(followers)))}
+        links = [link for ends, link in self._network.links.items() if ends != (leader, target)]
         self._cut_links([link for link in links if (link.sender in side) != (link.receiver in side)])
 
     def _cut_links(self, links: list[Link]) -> None:

@@ -86,6 +86,8 @@ class Faults:
     partitions: float
     resets: float  # A link ends for no reason.
     fences: float  # A firewall ends all links of a node and refuses new ones.
+    # Share of TimeoutNow messages after which the leader and one follower are cut off. No seed draws this.
+    cut_handovers: float = 0.0
 
     # Processes and disks.
     crashes: float

@@ -670,12 +670,19 @@ _DEAF: Final = {
     "delay_us": 8_000,
     "transfers": 10.0,
 }
-# Like `_DEAF`, without leases. One follower of five stays with the old leader and asks it for reads.
+# Like `_DEAF`, without leases. One follower of five stays with the old leader and asks it for reads. There are
+# no other faults, because the new leader needs all three remaining nodes.
 _DEAF_WITH_ANOTHER: Final = {
     **_DEAF,
     "nodes": 5,
     "raft": RaftConfig(heartbeat_ms=40, election_timeout_ms=320),
-    "clients": 25,
+    **dict.fromkeys(("partitions", "cuts", "slows", "resets", "loss", "restarts", "changes", "stale"), 0.0),
+    **dict.fromkeys(("storage_crashes", "failed_syncs", "slow_writes", "delay_tail"), 0.0),
+    "cut_handovers": 1.0,
+    "delay_us": 1_000,
+    "park_ms": 100,
+    "request_timeout_ms": 150,
+    "clients": 10,
     "readers": 0.6,
 }
 # Leaders crash while their followers are separated.
@@ -888,10 +895,10 @@ MUTATIONS: Final = (
     Mutation("reads do not wait for a round", 150, _read_without_a_round, _TWO_LEADERS, first=62),
     Mutation(
         "the leader and the asking node always count as a majority",
-        150,
+        10,
         _asker_is_a_majority,
         _DEAF_WITH_ANOTHER,
-        first=74,
+        shows="no order explains",
     ),
     Mutation("stale reads may have any age", 150, _stale_reads_of_any_age, _STALE, first=2),
     Mutation("the age of a state is counted from the answer", 150, _age_from_the_answer, _STALE, first=57),

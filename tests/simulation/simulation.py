@@ -43,6 +43,7 @@ from respraft.raft.message import (
     Index,
     NodeId,
     Term,
+    TimeoutNow,
     VoteRequest,
     VoteResponse,
 )
@@ -500,6 +501,9 @@ class Simulation:
         if isinstance(message, ForwardRequest) and self._has_replies(node):
             self.long_commands.continues(node)
         self.network.send(node, to, message)
+        cuts = self.faults.cut_handovers
+        if cuts and isinstance(message, TimeoutNow) and self.rng.random() < cuts:
+            self.chaos.cut_handover(node.id, to)
 
     def _has_replies(self, node: SimulatedNode) -> bool:
         """Tell whether a client waits for the last reads of a group whose writes have run on this node."""
