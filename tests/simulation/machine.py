@@ -6,7 +6,6 @@ from typing import Any, Final, NamedTuple
 from unittest.mock import patch
 
 import hiredis
-from tests.support.tally import check_tally
 
 from respraft.compat import at_level
 from respraft.engine import state_machine
@@ -27,6 +26,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode
 from respraft.storage.state_interface import StateStore
 from tests.support.long_commands import entry_left
+from tests.support.tally import check_tally
 
 INTERNAL_ERROR: Final = b"internal error"
 

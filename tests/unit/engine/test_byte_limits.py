@@ -7,7 +7,6 @@ import random
 import tracemalloc
 
 import pytest
-from tests.support.tally import check_tally
 
 from respraft.commands.registry import lookup
 from respraft.engine import budget as limits
@@ -26,6 +25,7 @@ from respraft.resp.errors import ReplyError
 from respraft.resp.replies import OK, RESP2, encode_all
 from respraft.storage.state import RocksStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.tally import check_tally
 
 pytestmark = pytest.mark.interpreted("these tests lower the limits, which mypyc compiles in as constants")
 

@@ -4,7 +4,6 @@ import logging
 from typing import Final
 
 import pytest
-from tests.support.tally import check_tally, recount_changes
 
 from respraft.commands.registry import lookup
 from respraft.engine.catalog.definition import Args
@@ -20,6 +19,7 @@ from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.replica.state_machine import Kept, LongWrite, TooLong, Verdict
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import check_tally, recount_changes
 
 NOON_MS: Final = 1_700_000_000_000
 

@@ -6,7 +6,6 @@ Each twin has its own cache sizes, flushes, restarts, listeners and reads, and d
 import random
 
 import pytest
-from tests.support.tally import check_tally
 
 from respraft.commands.registry import lookup
 from respraft.engine import budget as limits
@@ -22,6 +21,7 @@ from respraft.storage.state_thread import ThreadedStateStore
 from tests.simulation.all_types import DATABASES, WORDS, draw_command
 from tests.support.long_commands import REFUSE_LONG_COMMANDS, entry_left
 from tests.support.small_limits import rows_soon
+from tests.support.tally import check_tally
 from tests.unit.commands.test_stream_options import AHEAD, draw_lines
 from tests.unit.storage.by_hand import ByHand
 

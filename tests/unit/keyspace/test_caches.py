@@ -3,7 +3,6 @@
 import random
 
 import pytest
-from tests.support.tally import check_tally
 
 from respraft.commands.registry import lookup
 from respraft.engine.multi import encode_transaction
@@ -13,6 +12,7 @@ from respraft.keyspace.rows import end_of
 from respraft.resp.errors import ReplyError
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import REFUSE_LONG_COMMANDS
+from tests.support.tally import check_tally
 
 NOON = 1_700_000_000_000
 LARGE = "x" * 5000

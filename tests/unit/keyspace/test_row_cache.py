@@ -8,7 +8,6 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tests.support.tally import check_tally, recount_cache
 
 from respraft.keyspace import keyspace as keyspace_module
 from respraft.keyspace import row_cache
@@ -17,6 +16,7 @@ from respraft.keyspace.row_cache import ABSENT_KEYS_MAX, EVICTED_AT_ONCE, SHARDS
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES
 from respraft.keyspace.write_buffer import UNKNOWN
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import check_tally, recount_cache
 from tests.unit.keyspace.test_caches import LARGE, Node
 
 KEYS = [b"key:%05d" % number for number in range(4 * EVICTED_AT_ONCE)]

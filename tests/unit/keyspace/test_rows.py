@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from tests.support.tally import recount_cache, recount_changes, weigh_read
 
 from respraft.keyspace.record import placed
 from respraft.keyspace.rows import Journal, Rows, Tally, end_of, undo
@@ -16,6 +15,7 @@ from respraft.keyspace.write_buffer import UNKNOWN, StoreWrite, WriteBuffer
 from respraft.storage import key_ranges
 from respraft.storage.key_ranges import RUN_ROWS_MIN
 from respraft.storage.state_memory import MemoryStateStore
+from tests.support.tally import recount_cache, recount_changes, weigh_read
 
 PREFIX = b"p\xff"
 KEYS = st.sampled_from([b"", b"a"]) | st.binary(max_size=2)
