@@ -17,8 +17,10 @@ from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
+from tests.simulation.mutations_sharded import SHARDED_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
-from tests.simulation.simulation import TICKS, Result, Simulation, run_seed
+from tests.simulation.sharded import ShardedSimulation
+from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
 
 PROGRESS_S: Final = 0.5
 EVENTS_OF_A_FAILURE: Final = 40
@@ -26,8 +28,16 @@ EVENTS_OF_A_FAILURE: Final = 40
 them."""
 FAILURES_SHOWN: Final = 3
 ALL_MUTATIONS: Final = (
-    MUTATIONS + STATE_MUTATIONS + REQUEST_MUTATIONS + COMMAND_MUTATIONS + LOCAL_MUTATIONS + LONG_MUTATIONS
+    *MUTATIONS,
+    *STATE_MUTATIONS,
+    *REQUEST_MUTATIONS,
+    *COMMAND_MUTATIONS,
+    *LOCAL_MUTATIONS,
+    *LONG_MUTATIONS,
+    *SHARDED_MUTATIONS,
 )
+SHARDED_EVERY: Final = 10
+"""Without an option, one in so many seeds also runs as a sharded cluster."""
 
 
 def main() -> int:
@@ -40,34 +50,45 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=1, help="number of processes")
     parser.add_argument("--events", type=int, help="how many of the last events to print (0: all)")
     parser.add_argument("--mutations", action="store_true", help="print how many seeds find each mutation")
-    parser.add_argument(
+    kinds = parser.add_mutually_exclusive_group()
+    kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
+    kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
     arguments = parser.parse_args()
-    kind = RecordedSimulation if arguments.conformance else Simulation
+    kind: type[Run] = RecordedSimulation if arguments.conformance else Simulation
+    if arguments.sharded:
+        kind = ShardedSimulation
     if arguments.mutations:
         return _table(arguments.seeds, arguments.ticks, arguments.jobs)
     if arguments.seed is not None:
         return _one(arguments.seed, arguments.ticks, arguments.events, kind)
     seeds = range(arguments.first, arguments.first + arguments.seeds)
-    if arguments.jobs == 1:
-        return _many(map(_run, seeds, repeat(arguments.ticks), repeat(kind)), len(seeds), arguments.ticks)
-    with ProcessPoolExecutor(arguments.jobs) as pool:
-        results = pool.map(_run, seeds, repeat(arguments.ticks), repeat(kind), chunksize=4)
-        return _many(results, len(seeds), arguments.ticks)
+    verdicts = [_all(seeds, arguments.ticks, arguments.jobs, kind)]
+    if kind is Simulation:
+        print("sharded:")
+        verdicts.append(_all(seeds[::SHARDED_EVERY], arguments.ticks, arguments.jobs, ShardedSimulation))
+    return max(verdicts)
 
 
-def _run(seed: int, ticks: int, kind: type[Simulation]) -> Result:
+def _all(seeds: range, ticks: int, jobs: int, kind: type[Run]) -> int:
+    if jobs == 1:
+        return _many(map(_run, seeds, repeat(ticks), repeat(kind)), len(seeds), ticks)
+    with ProcessPoolExecutor(jobs) as pool:
+        return _many(pool.map(_run, seeds, repeat(ticks), repeat(kind), chunksize=4), len(seeds), ticks)
+
+
+def _run(seed: int, ticks: int, kind: type[Run]) -> Result:
     logging.disable()  # The nodes log the faults that the simulator causes.
     return run_seed(seed, ticks=ticks, kind=kind)
 
 
-def _one(seed: int, ticks: int, events: int | None, kind: type[Simulation]) -> int:
+def _one(seed: int, ticks: int, events: int | None, kind: type[Run]) -> int:
     simulation = kind(seed, ticks=ticks, keep_trace=(events or None) if events is not None else 80)
     result = simulation.run()
     for line in result.last_events:
         print(line)
-    print(simulation.faults, simulation.sizes, sep="\n")
+    print(simulation.settings())
     print(
         f"seed {seed}: {result.commands} commands, {result.entries} entries, {result.terms} leaders, "
         f"{result.lives} lives, {result.installs} installs, {result.changes} configurations; "
@@ -125,7 +146,8 @@ def _table(seeds: int, ticks: int, jobs: int) -> int:
 def _say_verdict(result: Result, ticks: int) -> int:
     if result.passed:
         return 0
-    again = f"python -m tests.simulation --seed {result.seed} --ticks {ticks}   (commit {_commit()})"
+    options = f"{result.options} --seed {result.seed} --ticks {ticks}"
+    again = f"python -m tests.simulation{options}   (commit {_commit()})"
     if result.failure:
         print(f"FAILED {result.failure}\n  {again}")
         return 1

@@ -121,7 +121,7 @@ class Group:
 
     def writes(self) -> list[Command]:
         """Return the commands that write."""
-        return [command for command in self.commands if _writes(command)]
+        return [command for command in self.commands if is_write(command)]
 
 
 def _as_command(operation: AccountOperation) -> Command:
@@ -135,9 +135,10 @@ def _as_command(operation: AccountOperation) -> Command:
     return tuple(encode_transaction(commands, [ACCOUNTS_DATABASE] * len(commands), watched))
 
 
-def _writes(command: Command) -> bool:
+def is_write(command: Command) -> bool:
+    """Tell whether a command goes through the log."""
     if command[0] == TRANSACTION:
-        return any(_writes(tuple(each)) for each in decode_transaction(list(command)).commands)
+        return any(is_write(tuple(each)) for each in decode_transaction(list(command)).commands)
     definition = KEYSPACE.check(list(command))
     assert isinstance(definition, Definition), definition
     return definition.kind is Kind.WRITE
@@ -269,7 +270,7 @@ class Client:
         writes: list[list[bytes]] = []
         reads: list[tuple[int, list[bytes]]] = []
         for command in group.commands[len(group.earlier) :]:
-            if _writes(command):
+            if is_write(command):
                 writes.append(list(command))
             else:
                 reads.append((len(writes), list(command)))

@@ -48,7 +48,7 @@ from respraft.replica.session import SessionTable
 from respraft.replica.status import Applied, Output
 from respraft.storage.log_memory import MemoryLog
 from tests.simulation.faults import WITHOUT_NEWER
-from tests.simulation.simulation import Result, run_seed
+from tests.simulation.simulation import Result, Run, Simulation, run_seed
 
 Replacement = tuple[Any, Any, Any]
 """A module or class, an attribute's name, and the new value. Or a dict, a key, and the new value."""
@@ -66,6 +66,7 @@ class Mutation:
         first: The first seed to try. It found the error when this was written.
         rare: The error needs many seeds with all settings that were tried. Only `make mutations` runs it.
         shows: A pattern that the failure must have. So a replacement that only crashes does not count.
+        kind: What runs a seed.
     """
 
     breaks: str
@@ -75,6 +76,7 @@ class Mutation:
     first: int = 0
     rare: bool = False
     shows: str = ""
+    kind: type[Run] = Simulation
 
     @contextmanager
     def active(self) -> Iterator[None]:
@@ -95,7 +97,8 @@ class Mutation:
         """Run these seeds with the error, and yield those that fail."""
         with self.active():
             for seed in seeds:
-                result = run_seed(seed, ticks=ticks, overrides={**WITHOUT_NEWER, **self.overrides})
+                overrides = {**WITHOUT_NEWER, **self.overrides}
+                result = run_seed(seed, ticks=ticks, overrides=overrides, kind=self.kind)
                 if result.failure and re.search(self.shows, result.failure):
                     yield result
 
@@ -670,8 +673,8 @@ _DEAF: Final = {
     "delay_us": 8_000,
     "transfers": 10.0,
 }
-# Like `_DEAF`, without leases. One follower of five stays with the old leader and asks it for reads. There are
-# no other faults, because the new leader needs all three remaining nodes.
+# Like `_DEAF`, without leases. One follower of five stays with the old leader and asks it for reads. There
+# are no other faults, because the new leader needs all three remaining nodes.
 _DEAF_WITH_ANOTHER: Final = {
     **_DEAF,
     "nodes": 5,

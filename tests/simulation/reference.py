@@ -6,11 +6,11 @@ the paths that run several commands at once.
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from respraft.commands.registry import lookup
-from respraft.engine.effect_types import KeyEffect
+from respraft.engine.effect_types import Effect, KeyEffect
 from respraft.engine.effects import PENDING_CHANGED, PLACE_BITS
 from respraft.keyspace.record import META
 from respraft.raft.message import Index
@@ -68,6 +68,18 @@ class Reference:
     def index(self) -> Index:
         """The last entry that any node has applied."""
         return len(self._entries) - 1
+
+    def also_collect(self, kinds: int) -> None:
+        """Collect further kinds of effects."""
+        self._machine.want_effects(self._machine.wanted | kinds)
+
+    def effects(self, index: Index) -> Sequence[Effect]:
+        """Return the effects of an entry."""
+        return self._entries[index].effects
+
+    def rows(self, index: Index) -> Mapping[bytes, bytes]:
+        """Return the state after an entry."""
+        return self._entries[index].rows
 
     def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
         """A node has applied an entry. Its writes must have the same replies on all nodes."""

@@ -44,7 +44,9 @@ class Room:
         self.effects = EffectQueue(
             want=lambda kinds: node.machine.want_effects(kinds | node.habits.effects),
             call_soon=loop.call_soon,
+            inherited_index=lambda: node.replica.inherited_index,
         )
+        self.has_listeners = bool(node.world.faults.workers)
         rng = node.rng
         self.waiting = BlockedClients(
             self,
@@ -67,7 +69,7 @@ class Room:
 
     def report(self, effects: Sequence[KeyEffect], missed: bool) -> None:
         """Take the effects of a turn, as `node/node.py` does."""
-        if self._node.world.faults.workers:
+        if self.has_listeners:
             if missed:
                 self.effects.on_effects_missed()
             if effects:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 from unittest.mock import patch
 
 from respraft.compat import at_level
@@ -69,6 +69,7 @@ from tests.simulation.client import (
     Outcome,
 )
 from tests.simulation.clock import NodeClock, Schedule
+from tests.simulation.faults import Faults
 from tests.simulation.long_commands import LongCommands, Step
 from tests.simulation.machine import DROPPED, Batch, as_sent
 from tests.simulation.network import Network
@@ -103,6 +104,7 @@ class Result:
     """The result of a run."""
 
     seed: int
+    options: str = ""  # What the command line needs to repeat the run, besides seed and ticks.
     failure: str = ""  # Why the run failed. Empty if it did not.
     undecided: list[bytes] = field(default_factory=list)  # Keys whose histories were too complex to check.
     trace_digest: str = ""
@@ -122,12 +124,29 @@ class Result:
         return not self.failure and not self.undecided
 
 
+class Run(Protocol):
+    """A `Simulation`, or the several ones of `sharded.py`."""
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        ticks: int = TICKS,
+        keep_trace: int | None = LINES_KEPT,
+        overrides: Mapping[str, Any] | None = None,
+    ) -> None: ...
+
+    def run(self) -> Result: ...
+
+    def settings(self) -> str: ...
+
+
 def run_seed(
     seed: int,
     *,
     ticks: int = TICKS,
     overrides: Mapping[str, Any] | None = None,
-    kind: "type[Simulation] | None" = None,
+    kind: type[Run] | None = None,
 ) -> Result:
     """Run one of many seeds. Garbage is collected only at the end, which saves a tenth of the time."""
     gc.disable()
@@ -136,6 +155,22 @@ def run_seed(
     finally:
         gc.collect(0)  # All objects of the run are in the youngest generation.
         gc.enable()
+
+
+def failure_of(run: Callable[[], None], of_run: sizes.Sizes) -> str:
+    """Call `run` with the sizes of a run. Return why it has failed, or ""."""
+    try:
+        # There are no other threads to give way to.
+        with (
+            sizes.of_a_run(of_run),
+            patch.object(state_batches, "give_way", lambda: None),
+            patch.object(long_reads, "error_of", lambda *_: DROPPED),
+        ):
+            run()
+    except Exception as error:
+        where = traceback.extract_tb(error.__traceback__)[-1]
+        return f"{type(error).__name__} in {Path(where.filename).name}:{where.lineno} {where.name}: {error}"
+    return ""
 
 
 class Simulation:
@@ -150,6 +185,7 @@ class Simulation:
         ticks: int = TICKS,
         keep_trace: int | None = LINES_KEPT,
         overrides: Mapping[str, Any] | None = None,
+        schedule: Schedule | None = None,
     ) -> None:
         """Create the cluster. Nothing runs before `run()`.
 
@@ -158,11 +194,12 @@ class Simulation:
             ticks: How long the faults last, in units of `TICK_MS`.
             keep_trace: How many of the last events to keep. None: all.
             overrides: Fields of `Faults` that replace the drawn ones.
+            schedule: Given if several clusters run together.
         """
         self.seed = seed
         self.rng = random.Random(seed)
         self.faults = replace(faults.draw(self.rng), **(overrides or {}))
-        self.schedule = Schedule()
+        self.schedule = schedule or Schedule()
         self.trace = Trace(keep=keep_trace)
         self._ticks = ticks
         self._stamp = 0
@@ -225,95 +262,109 @@ class Simulation:
 
     def run(self) -> Result:
         """Do the whole run. Errors of the nodes are in the result and are not raised."""
-        result = Result(self.seed)
-        try:
-            # There are no other threads to give way to.
-            with (
-                sizes.of_a_run(self.sizes),
-                patch.object(state_batches, "give_way", lambda: None),
-                patch.object(long_reads, "error_of", lambda *_: DROPPED),
-            ):
-                self._run()
-        except Exception as error:
-            where = traceback.extract_tb(error.__traceback__)[-1]
-            place = f"{Path(where.filename).name}:{where.lineno} {where.name}"
-            result.failure = f"{type(error).__name__} in {place}: {error}"
+        result = Result(self.seed, failure=failure_of(self._run, self.sizes))
+        if result.failure:
             self.say(result.failure)
         result.undecided = self.linearizability.undecided
         result.trace_digest = self.trace.digest()
         result.last_events = list(self.trace.lines)
         result.commands = self._commands
-        result.installs = self.installs
-        result.changes = self.changes
-        result.verdicts = list(self.long_commands.verdicts.values())
-        result.long_faults = set(self.long_commands.struck)
-        result.entries = len(self.state_machine_safety.entries)
-        result.terms = len(self.election_safety.leader_by_term)
-        result.lives = sum(node.lives for node in self.nodes.values())
+        self.count_into(result)
         return result
+
+    def count_into(self, result: Result) -> None:
+        """Add what the nodes have done."""
+        result.installs += self.installs
+        result.changes += self.changes
+        result.verdicts += self.long_commands.verdicts.values()
+        result.long_faults |= set(self.long_commands.struck)
+        result.entries += len(self.state_machine_safety.entries)
+        result.terms += len(self.election_safety.leader_by_term)
+        result.lives += sum(node.lives for node in self.nodes.values())
+
+    def settings(self) -> str:
+        """Return what the seed has drawn."""
+        return f"{self.faults} {self.sizes}"
 
     # -- The course of a run ---------------------------------------------------------------------------
 
     def _run(self) -> None:
-        self.say(f"{self.faults} {self.sizes}")
+        self.boot()
+        if self.rng.random() < 0.7:
+            self._pass_ms(300)
+        self.start_faults()
+        self._pass_ms(self._ticks * TICK_MS)
+        self.settle(self.stop_faults())
+        self.check_states()
+        if self.accounts.operations:
+            node = self.members()[0]
+            self.accounts.check(
+                lambda account: read(node, ACCOUNTS_DATABASE, (b"LRANGE", account, b"0", b"-1"))
+            )
+        self.linearizability.finish(self.exactly_once.applied)
+        self.queues.finish()
+
+    def boot(self) -> None:
+        """Start the nodes and the clients."""
+        self.say(self.settings())
         self.reference = Reference(self.seed, self.switch, self.long_commands.cut, probes=self._has_all_types)
         for node in self.nodes.values():
             self.chaos.boot(node)
         for client in (*self.clients, *self.workers):
             client.start()
-        if self.rng.random() < 0.7:
-            self._pass_ms(300)
+
+    def start_faults(self) -> None:
+        """Start the faults that have a rate."""
         self.chaos.start()
         self.long_commands.strikes = True
-        self._pass_ms(self._ticks * TICK_MS)
 
+    def stop_faults(self) -> Faults:
+        """End all faults, and return their settings."""
         self.say("faults stop")
-        most_down_ms = self.faults.down_ms + LOOK_MS
-        slowest_us = max(
-            150 * self.faults.write_us, 75 * self.faults.delay_us
-        )  # For messages and writes in progress.
-        self.faults = calm(self.faults)
+        before, self.faults = self.faults, calm(self.faults)
         self.chaos.stop()
         self.long_commands.strikes = False
+        return before
+
+    def settle(self, before: Faults) -> None:
+        """Wait until the cluster has recovered from the faults `before`, and each member serves."""
+        most_down_ms = before.down_ms + LOOK_MS
+        slowest_us = max(150 * before.write_us, 75 * before.delay_us)  # For messages and writes in progress.
         settle_ms = ELECTION_TIMEOUTS * self.faults.raft.election_timeout_ms
         answer_ms = settle_ms + self.faults.park_ms + self.faults.request_timeout_ms
         self._pass_ms(slowest_us / 1000 + self.faults.raft.election_timeout_ms)
-        self._wait(most_down_ms, lambda: self.liveness.up(list(self.nodes.values())))
-        self._wait(settle_ms + 2 * int(PATIENCE_MS), lambda: self.liveness.leader(self._members()))
+        self.wait(most_down_ms, lambda: self.liveness.up(list(self.nodes.values())))
+        self.wait(settle_ms + 2 * int(PATIENCE_MS), lambda: self.liveness.leader(self.members()))
         for client in (*self.clients, *self.workers):
             client.stop()
-        self._wait(answer_ms, lambda: self.liveness.answered(self._waiting()))
-        self._wait(settle_ms + self._catch_up_ms(), lambda: self.liveness.rejoined(self.operator.rejoining()))
+        self.wait(answer_ms, lambda: self.liveness.answered(self._waiting()))
+        self.wait(settle_ms + self._catch_up_ms(), lambda: self.liveness.rejoined(self.operator.rejoining()))
         # Nobody requests changes any more, so the members stay the same from now on.
         catch_up_ms = self._catch_up_ms()
         settled = self.liveness.settled
-        self._wait(settle_ms + catch_up_ms, lambda: settled(self.configuration, self._members()))
-        last = [self._ask(node, database) for node in self._members() for database in (0, 1)]
-        self._wait(answer_ms + catch_up_ms, lambda: self._served(last))
+        self.wait(settle_ms + catch_up_ms, lambda: settled(self.configuration, self.members()))
+        last = [self._ask(node, database) for node in self.members() for database in (0, 1)]
+        self.wait(answer_ms + catch_up_ms, lambda: self._served(last))
         if self.workers:
             self._end_workers(answer_ms + catch_up_ms + int(2000 * CHECK_S))
         configured = len(self.configuration.voters()) if self.configuration else len(self._voters())
-        self._wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters(), configured))
+        self.wait(settle_ms + 1000, lambda: self.log_time.follows(self._voters(), configured))
         if self.faults.stalls:
             self._hang_leader(answer_ms + catch_up_ms)
-        self._wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self._members()))
-        members = self._members()
-        for node in members:
+        self.wait(settle_ms + catch_up_ms, lambda: self.liveness.agreed(self.members()))
+
+    def check_states(self) -> None:
+        """Check the state of each member at the end."""
+        for node in self.members():
             with node.own_sizes():
                 self._check_state(node)
-        if self.accounts.operations:
-            self.accounts.check(
-                lambda account: _read(members[0], ACCOUNTS_DATABASE, (b"LRANGE", account, b"0", b"-1"))
-            )
-        self.linearizability.finish(self.exactly_once.applied)
-        self.queues.finish()
 
     def _hang_leader(self, most_ms: int) -> None:
         """Let the leader's disk hang. The others must take over and serve, and the node must come back."""
-        members = self._members()
-        self._wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
-        self._wait(most_ms, lambda: self.liveness.agreed(members))
-        self._wait(most_ms, lambda: self.liveness.leader(members))
+        members = self.members()
+        self.wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
+        self.wait(most_ms, lambda: self.liveness.agreed(members))
+        self.wait(most_ms, lambda: self.liveness.leader(members))
         stalled = self.nodes[members[0].core.leader]
         others = [node for node in members if node is not stalled]
         if not stalled.core.quorum.has_quorum([node.id for node in others]) or not all(
@@ -321,29 +372,29 @@ class Simulation:
         ):
             return
         stalled.hangs.begin(self.rng.choice(stalls.PARTS))
-        self._wait(
-            RESIGNS_MS, lambda: stalled in self._members() and self.liveness.passed_over(stalled, others)
+        self.wait(
+            RESIGNS_MS, lambda: stalled in self.members() and self.liveness.passed_over(stalled, others)
         )
-        if stalled not in self._members():  # A request to remove it has waited until now.
+        if stalled not in self.members():  # A request to remove it has waited until now.
             stalled.hangs.end()
             return
-        self._wait(most_ms, partial(self._served, [self._ask(node, 0) for node in others]))
+        self.wait(most_ms, partial(self._served, [self._ask(node, 0) for node in others]))
         stalled.hangs.end()
-        self._wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
-        self._wait(most_ms, partial(self._served, [self._ask(stalled, 0)]))
+        self.wait(most_ms + RECOVERY_MS, lambda: self.liveness.recovered(members))
+        self.wait(most_ms, partial(self._served, [self._ask(stalled, 0)]))
 
     def _end_workers(self, most_ms: int) -> None:
         """No worker may stay blocked while there is a job for it. Then push jobs until all have one."""
-        self._wait(most_ms, self._no_job_waits)
+        self.wait(most_ms, self._no_job_waits)
         for worker in self.workers:
             feeding: list[Group] = []
-            self._wait(len(self.workers) * most_ms, partial(self._fed, worker, feeding))
+            self.wait(len(self.workers) * most_ms, partial(self._fed, worker, feeding))
         self._pass_ms(1)
-        for node in self._members():
+        for node in self.members():
             assert not len(node.room.waiting), f"n{node.id} has blocked clients that have their replies"
 
     def _no_job_waits(self) -> None:
-        members = self._members()
+        members = self.members()
         for worker in self.workers:
             connection = worker.connection
             if connection is not None and connection.node not in members:
@@ -363,13 +414,13 @@ class Simulation:
             client = Client(0, self, self.nodes, self, 0)
             client.stop()
             commands = feed(connection.call.command, b"j%d" % next(self.jobs))
-            feeding[:] = [client.ask(self.rng.choice(self._members()), queues.DATABASE, commands)]
+            feeding[:] = [client.ask(self.rng.choice(self.members()), queues.DATABASE, commands)]
         assert connection is None, f"{connection.call.command} stays blocked, although jobs are pushed"
 
     def _pass_ms(self, ms: float) -> None:
         self.schedule.run_until(self.schedule.now_us + int(ms * 1000))
 
-    def _wait(self, most_ms: int, condition: Callable[[], None]) -> None:
+    def wait(self, most_ms: int, condition: Callable[[], None]) -> None:
         """Let time pass until `condition` raises no AssertionError. After `most_ms` the error is raised."""
         end_us = self.schedule.now_us + most_ms * 1000
         while True:
@@ -391,7 +442,7 @@ class Simulation:
         faults, known = self.faults, self.state_machine_safety.entries
         bytes_known = sum(len(entry.payload) for entry in known)
         appends = min(len(known), 2 * bytes_known // faults.raft.append_bytes_max + 1)
-        appends += max(node.core.last_index for node in self._members()) - len(known)
+        appends += max(node.core.last_index for node in self.members()) - len(known)
         longest = 1.5  # `Network.send` and `process.py` draw 0.5 to 1.5 times the usual time.
         round_trip_us = longest * (2 * faults.delay_us + faults.write_us)
         # In the worst case, a transfer starts again with a newer snapshot.
@@ -400,7 +451,7 @@ class Simulation:
         transfers_us = 2 * (faults.transfer_us + 4 * CHUNKS_MAX * round_trip_us + retries_us)
         return int(transfers_us + appends * round_trip_us) // 1000
 
-    def _members(self) -> list[SimulatedNode]:
+    def members(self) -> list[SimulatedNode]:
         """Return the members. A node whose disk was wiped after the cluster was formed is not included."""
         configuration = self.configuration
         if configuration is None:
@@ -412,7 +463,7 @@ class Simulation:
         ]
 
     def _voters(self) -> list[SimulatedNode]:
-        return [node for node in self._members() if node.id in node.core.quorum.voters]
+        return [node for node in self.members() if node.id in node.core.quorum.voters]
 
     def _waiting(self) -> list[object]:
         groups = [client.group for client in self.clients if client.group is not None]
@@ -431,7 +482,7 @@ class Simulation:
 
         The members are read again each time, because a removed node does not have to answer.
         """
-        members = [node.id for node in self._members()]
+        members = [node.id for node in self.members()]
         groups[:] = [group for group in groups if group.node_id in members]
         for place, group in enumerate(groups):
             if group.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
@@ -447,10 +498,10 @@ class Simulation:
         self.references_are_exact.observe(node)
         for counter, increments in sorted(self.exactly_once.counts.items()):
             key, _, database = counter.partition(b"@")
-            reply = _read(node, int(database), (b"GET", key))
+            reply = read(node, int(database), (b"GET", key))
             assert reply == b"%d" % increments, f"{counter!r} is {reply}, but {increments} INCR were applied"
         if self.elements.is_used:
-            self.elements.check(partial(_read, node, ELEMENTS_DATABASE))
+            self.elements.check(partial(read, node, ELEMENTS_DATABASE))
 
     # -- client.History --------------------------------------------------------------------------------
 
@@ -737,7 +788,8 @@ class Simulation:
         return SimulatedNode(self, node_id, config, clock, incarnation=100 + node_id)
 
 
-def _read(node: SimulatedNode, database: int, command: Command) -> Any:
+def read(node: SimulatedNode, database: int, command: Command) -> Any:
+    """Run a read on a node's state, without a barrier."""
     time_ms = node.replica.log_time_ms
     replies = node.machine.read([(database, list(command))], time_ms, time_ms)
     assert replies is not None, "no key there has a TTL"

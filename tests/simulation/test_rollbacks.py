@@ -50,7 +50,7 @@ class Rollbacks(Simulation):
     def _run(self) -> None:
         self._take_snapshot()
         super()._run()
-        self._wait(1000, self._all_vote)
+        self.wait(1000, self._all_vote)
 
     def _all_vote(self) -> None:
         assert not any(node.core.rollback for node in self.nodes.values()), "a node has not healed"

@@ -1,0 +1,26 @@
+"""Sharded clusters pass all checks of the simulator, and it finds deliberate errors in them."""
+
+import pytest
+
+from tests.simulation.mutations import Mutation
+from tests.simulation.mutations_sharded import SHARDED_MUTATIONS
+from tests.simulation.sharded import ShardedSimulation
+from tests.simulation.simulation import TICKS, run_seed
+
+
+def test_simulated_groups_pass_all_checks() -> None:
+    results = [run_seed(seed, ticks=200, kind=ShardedSimulation) for seed in range(4)]
+    for result in results:
+        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
+    # If too few commands succeed, the checkers cannot find errors.
+    assert sum(result.commands for result in results) > 1000
+
+
+def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
+    first, again = (run_seed(0, ticks=50, kind=ShardedSimulation) for _ in range(2))
+    assert first.trace_digest == again.trace_digest
+
+
+@pytest.mark.parametrize("mutation", SHARDED_MUTATIONS, ids=lambda mutation: mutation.breaks)
+def test_the_simulator_finds_the_mutation_of_sharding(mutation: Mutation) -> None:
+    assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
