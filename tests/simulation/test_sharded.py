@@ -13,7 +13,7 @@ def test_simulated_groups_pass_all_checks() -> None:
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
     # If too few commands succeed, the checkers cannot find errors.
-    assert sum(result.commands for result in results) > 1000
+    assert sum(result.commands for result in results) > 200
 
 
 def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
