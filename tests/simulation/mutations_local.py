@@ -248,7 +248,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _groups_are_overlooked_after_a_start,
         _RESTARTS,
-        first=4,
+        first=7,
         shows="in the row b.o",
     ),
     Mutation(
@@ -293,7 +293,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _nil_without_a_barrier,
         WORKERS,
-        first=19,
+        first=21,
         shows=_NOT_LINEARIZABLE,
     ),
     Mutation(

@@ -162,7 +162,7 @@ LONG_MUTATIONS: Final = (
         100,
         _reads_pass_the_verdict,
         LONG,
-        first=7,
+        first=9,
         shows="no order",
     ),
     Mutation(
@@ -171,7 +171,7 @@ LONG_MUTATIONS: Final = (
         _old_sessions_are_stored,
         LONG,
         shows="only some|twice|different states",
-        first=8,
+        first=2,
     ),
     Mutation(
         "a batch that has a sequence gets BUSY behind a long write",

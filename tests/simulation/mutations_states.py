@@ -258,7 +258,7 @@ STATE_MUTATIONS: Final = (
     Mutation("rows of deleted collections stay", 30, _deleted_collections_stay, _ALL_TYPES),
     Mutation("a snapshot arrives without its sessions", 30, _state_without_sessions, _CUTS, first=2),
     Mutation(
-        "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=10
+        "a flush counts entries that were applied during it", 60, _flushed_up_to_its_end, _LATE, first=26
     ),
     Mutation("the log is compacted without a flush", 30, _cut_without_a_flush, _LATE),
     Mutation(
@@ -266,7 +266,7 @@ STATE_MUTATIONS: Final = (
         60,
         _sent_again_after_the_session_was_lost,
         _CUTS,
-        first=10,
+        first=13,
     ),
     Mutation("the base of the log has no term", 30, _base_has_no_term, _CUTS),
     Mutation(
@@ -284,7 +284,7 @@ STATE_MUTATIONS: Final = (
         300,
         _dead_receivers_are_waited_for,
         _CRASHES,
-        first=34,
+        first=3,
     ),
     Mutation("an incomplete state has no mark", 60, _steps_have_no_mark, _GATHERED, first=4),
     Mutation(
@@ -296,7 +296,7 @@ STATE_MUTATIONS: Final = (
     Mutation(
         "a flush does not wait for changes in memory", 60, _a_flush_waits_for_nothing, _GATHERED, first=3
     ),
-    Mutation("damaged chunks of a snapshot are accepted", 60, _damaged_chunks_are_taken, _TRANSFERS, first=2),
+    Mutation("damaged chunks of a snapshot are accepted", 60, _damaged_chunks_are_taken, _TRANSFERS, first=4),
     Mutation(
         "a snapshot is completed with parts of another one",
         150,
