@@ -19,6 +19,12 @@ local ALONE_BYTES = 2048 -- Python gets longer strings without a copy in Lua.
 local PIECES_MAX, NUMBERS_MAX, PART_UNITS = 1024, 100, 1024 -- Python gets the pieces when they are more.
 local HEADS_MAX, HEAD_BYTES = 500, 24
 
+-- <charges_lua_operands>
+
+PIECES_MAX = 640 -- With those of one more grant, they fit into 2,048 places. Their table stays until the end of the run.
+
+-- </charges_lua_operands>
+
 local left, unwritten -- Units of the grant, and those since the last part.
 local numbers, number_count, marks
 local settings, depth_max, number_format, empty_places

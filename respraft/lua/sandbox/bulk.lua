@@ -119,4 +119,20 @@ function bulk.charge_nils(text, position, entries)
   charge(nils * entries / REBUILT_PER_UNIT)
 end
 
+-- The prices of the codecs are so low that a document of megabytes fits into a script. A loop over smaller ones would
+-- take longer than any other script. So the first units of each document cost more.
+local DEAR_UNITS, SURCHARGE = 20000, 2
+local charge_plainly, run, dear_left = charge_priced, bulk.run, 0
+
+function charge_priced(units)
+  local dear = units < dear_left and units or dear_left
+  dear_left = dear_left - dear
+  charge_plainly(units + SURCHARGE * dear)
+end
+
+function bulk.run(codec, one, other)
+  dear_left = DEAR_UNITS
+  return run(codec, one, other)
+end
+
 -- </charges_lua_operands>
