@@ -37,6 +37,9 @@ PATTERN_BYTES_PER_ELEMENT: Final = 2
 GLOB_STEPS_PER_ELEMENT: Final = 2048
 """Steps of a glob search that take as long as one element."""
 
+SEARCHED_BYTES_PER_STEP: Final = 64
+"""Bytes of a name that a glob pattern searches for the text behind a star in the time of one step."""
+
 KEPT_BYTES_PER_ELEMENT: Final = 16 << 10
 """In a worker, each element and each call of a transaction or script lets it write so many bytes more."""
 
@@ -79,10 +82,19 @@ each node may keep others."""
 
 LIBRARY_STEPS: Final = 300
 DUMPED_LIBRARY_STEPS: Final = 40
-"""For loading a library, besides compiling it, and for reading it from a payload."""
+"""For loading a library, besides compiling it, or for deleting it. And for reading it from a payload."""
+
+FLUSH_STEPS: Final = 64
+"""For replacing the databases that FLUSHDB or FLUSHALL empties."""
+
+SCAN_STEPS: Final = 32
+"""For the deleted and expired rows that a scan of a collection may pass, however little it returns."""
 
 ONCE_STEPS: Final = 32
 """For storing the reply of RAFT.ONCE."""
+
+RESTORE_STEPS: Final = 32
+"""For checking a payload and replacing a key, however small they are."""
 
 RESTORED_ELEMENTS: Final = 3
 """The work of restoring one element, besides reading it."""
@@ -102,6 +114,23 @@ DRAW_ELEMENTS: Final = 10
 FIRST_DRAW_ELEMENTS: Final = 6
 NEXT_DRAW_ELEMENTS: Final = 4
 """The work of drawing from a large collection, besides `DRAW_ELEMENTS`."""
+
+DRAW_STEPS: Final = 112
+FEW_DRAWS: Final = 16
+"""For the deleted rows that a draw may pass. Only the first few draws of a command pay this, so that a
+thousand need no worker."""
+
+RANDOM_KEY_STEPS: Final = 112
+"""For the seeks of RANDOMKEY, and the deleted rows that it may pass."""
+
+SPLIT_STEPS: Final = 128
+"""For the deleted rows that may be passed to split a part of a rank index."""
+
+COMPARED_MEMBERS_PER_STEP: Final = 2
+"""Members of a small sorted set that are compared with the limits of BYLEX in the time of one step."""
+
+REVERSED_ELEMENTS_PER_STEP: Final = 8
+"""Elements of a list that are unpacked and reversed in the time of one step."""
 
 POPPED_ELEMENTS: Final = 4
 """The work of removing a member of a large set or sorted set, besides one element."""

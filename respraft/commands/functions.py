@@ -126,6 +126,7 @@ def delete(ctx: Context, args: Args) -> Reply:
     """Delete a library."""
     if args[2].startswith(b"@") or args[2] not in ctx.keyspace.libraries:
         raise ReplyError("ERR", "Library not found")
+    ctx.budget.spend(LIBRARY_STEPS, as_steps=True)
     _delete(ctx, args[2])
     return OK
 

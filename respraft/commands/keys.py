@@ -5,10 +5,11 @@ continue a scan on another node, and no node keeps state for a scan.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
 
 from respraft.commands.types.table import TYPES
+from respraft.costs import FLUSH_STEPS, SCAN_STEPS, SEARCHED_BYTES_PER_STEP
 from respraft.engine.catalog.definition import (
     ALL,
     DENY_OOM,
@@ -22,7 +23,7 @@ from respraft.engine.catalog.definition import (
 )
 from respraft.engine.context import Context
 from respraft.engine.effects import DATABASE_CHANGED, GENERIC_EVENT
-from respraft.engine.key_scan import all_keys, matching_keys, random_key, scan_keys
+from respraft.engine.key_scan import Select, all_keys, matching_keys, random_key, scan_keys
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.glob import compile_filter, compile_glob
 from respraft.engine.parsing.numbers import parse_int64
@@ -139,6 +140,7 @@ def dbsize(ctx: Context, _args: list[bytes]) -> int:
 def flushdb(ctx: Context, args: list[bytes]) -> SimpleString:
     """Delete the keys of the database. ASYNC and SYNC do the same."""
     _check_flush_option(args)
+    ctx.budget.spend(FLUSH_STEPS, as_steps=True)
     ctx.clear(ctx.database)
     ctx.notify(DATABASE_CHANGED, "flushdb", b"")
     return OK
@@ -148,6 +150,7 @@ def flushdb(ctx: Context, args: list[bytes]) -> SimpleString:
 def flushall(ctx: Context, args: list[bytes]) -> SimpleString:
     """Delete the keys of all databases. ASYNC and SYNC do the same."""
     _check_flush_option(args)
+    ctx.budget.spend(FLUSH_STEPS, as_steps=True)
     ctx.clear(None)
     for database in range(DATABASES):
         ctx.notify(DATABASE_CHANGED, "flushdb", b"", database=database)
@@ -161,7 +164,7 @@ def keys(ctx: Context, args: list[bytes]) -> list[bytes]:
         return list(filter(compile_glob(args[1], ctx.budget.spend), all_keys(ctx)))
     if ctx.budget.is_first_try and ctx.budget.work_used + ctx.data.count > ctx.budget.work_max:
         raise ctx.budget.give_up()  # Even its first key needs all buffered keys to be sorted.
-    return matching_keys(ctx, compile_filter(args[1], ctx.budget.spend))[1]
+    return matching_keys(ctx, _charged_filter(ctx, args[1]))[1]
 
 
 @command("SCAN", arity=-2, flags=READONLY, work=4)
@@ -171,7 +174,7 @@ def scan(ctx: Context, args: list[bytes]) -> list[bytes | list[bytes]]:
     pattern, count, type_name, _ = _parse_scan_options(ctx, args, 2)
     count = min(count, SCAN_COUNT_MAX)
     if ctx.compat.short_cursors:
-        select = compile_filter(pattern, ctx.budget.spend)
+        select = _charged_filter(ctx, pattern)
         count, enough = (count, count) if pattern == b"*" or ctx.budget.is_nested else _widened(ctx, count)
         following, found = short_page(
             ctx.data.records,
@@ -211,8 +214,10 @@ def scan_elements(
     if type_name is not None:
         raise syntax_error()
     matches = compile_glob(pattern, ctx.budget.spend, has_limit=not ctx.budget.may_be_long)
+    ctx.budget.spend(SCAN_STEPS, as_steps=True)
     following, elements = found.scan(cursor, min(count, SCAN_COUNT_MAX), short=ctx.compat.short_cursors)
     ctx.budget.spend(len(elements))
+    _spend_on_search(ctx, pattern, map(name, elements))
     matching = [element for element in elements if matches(name(element))]
     return b"%d" % following, matching, names_only, found
 
@@ -222,6 +227,23 @@ def remove_all(ctx: Context, changed: Hash | Set | SortedSet, names: list[bytes]
     if len(names) > 1 and ctx.compat.changes_in_bulk:
         return changed.remove_many(names)
     return sum(map(changed.remove, names))
+
+
+def _charged_filter(ctx: Context, pattern: bytes) -> Select:
+    """Return a function that returns the keys of a list that match."""
+    select = compile_filter(pattern, ctx.budget.spend)
+
+    def charged(names: list[bytes]) -> list[bytes]:
+        _spend_on_search(ctx, pattern, names)
+        return select(names)
+
+    return charged
+
+
+def _spend_on_search(ctx: Context, pattern: bytes, names: Iterable[bytes]) -> None:
+    """Charge the bytes of some names if a pattern has text behind a star, which may match anywhere."""
+    if b"*" in pattern.rstrip(b"*"):
+        ctx.budget.spend(sum(map(len, names)) // SEARCHED_BYTES_PER_STEP, as_steps=True)
 
 
 def _widened(ctx: Context, count: int) -> tuple[int, int]:

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from respraft.costs import FRONT_ELEMENTS
+from respraft.costs import FRONT_ELEMENTS, SEEK_STEPS
 from respraft.engine.blocking import check_seconds, waits_for
 from respraft.engine.catalog.definition import (
     ALL_BUT_LAST,
@@ -127,6 +127,7 @@ def lpos(ctx: Context, args: list[bytes]) -> int | list[int] | None:
     rank, count, most = _parse_lpos_options(ctx, args)
     found = ctx.open(List, args[1])
     most = min(most or len(found), len(found))
+    ctx.budget.spend(SEEK_STEPS, as_steps=True)
     spend = _begin_search(ctx, most)
     matches: list[int] = []
     skipped = abs(rank) - 1

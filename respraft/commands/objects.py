@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from respraft.commands.types.data_type import DataType
 from respraft.commands.types.table import TYPES, type_of_payload
-from respraft.costs import RESTORED_ELEMENTS
+from respraft.costs import RESTORE_STEPS, RESTORED_ELEMENTS
 from respraft.engine.catalog.definition import (
     ASKING,
     DENY_OOM,
@@ -168,6 +168,7 @@ def restore(ctx: Context, args: Args) -> SimpleString:
     expire_at = parse_int64(args[2])
     if expire_at < 0:
         raise ReplyError("ERR", "Invalid TTL value, must be >= 0")
+    ctx.budget.spend(RESTORE_STEPS, as_steps=True)
     work_before = ctx.budget.work_used
     kind, value = _decode_payload(ctx, args[3])
     deleted = ctx.delete(key)

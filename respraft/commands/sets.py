@@ -261,6 +261,8 @@ def _difference(ctx: Context, sets: list[Set]) -> tuple[list[bytes], bytes]:
 def _filtered(ctx: Context, members: list[bytes], other: Set, *, wanted: bool) -> list[bytes]:
     """Return the members that another set has, or those that it does not have."""
     ctx.budget.spend(len(members))
+    if not other.collection and len(members) != 1:  # All its members are unpacked.
+        ctx.budget.spend(len(other) // PACKED_PER_ELEMENT, as_steps=True)
     return [
         member for member, there in zip(members, other.contains_each(members), strict=True) if there == wanted
     ]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Final
 
-from respraft.costs import REPEATED_BYTES
+from respraft.costs import REPEATED_BYTES, REVERSED_ELEMENTS_PER_STEP
 from respraft.engine.catalog.definition import DENY_OOM, FIRST, MOVABLE_KEYS, READONLY, WRITE, Args, command
 from respraft.engine.catalog.key_specs import sort_destination
 from respraft.engine.context import Context
@@ -149,6 +149,7 @@ def _elements(ctx: Context, key: bytes, kind: int, *, reverse: bool) -> tuple[in
     if kind == LIST:
         elements = ctx.open(List, key)
         if reverse:
+            ctx.budget.spend(len(elements) // REVERSED_ELEMENTS_PER_STEP, as_steps=True)
             return len(elements), reversed(list(elements.elements()))
         return len(elements), iter(elements.elements())
     if kind == SET:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, TypeAlias
 
 from respraft.commands.sorted_sets import members, store
+from respraft.costs import SEEK_STEPS
 from respraft.engine.catalog.definition import (
     DENY_OOM,
     FIRST,
@@ -193,6 +194,7 @@ def _open_sources(ctx: Context, args: list[bytes], position: int) -> tuple[list[
     first = position + 1
     if number > len(args) - first:
         raise syntax_error()
+    ctx.budget.spend(number * SEEK_STEPS, as_steps=True)
     return [_open(ctx, key) for key in args[first : first + number]], args[first + number :]
 
 

@@ -11,6 +11,7 @@ from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from respraft.commands.sorted_sets import store
+from respraft.costs import COMPARED_MEMBERS_PER_STEP, SEEK_STEPS
 from respraft.engine.catalog.definition import (
     DENY_OOM,
     FAST,
@@ -98,6 +99,7 @@ def zrevrangebylex(ctx: Context, args: list[bytes]) -> Reply:
 def zrangestore(ctx: Context, args: list[bytes]) -> int:
     """ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]."""
     wanted = _parse_range(args[3:], stores=True)
+    ctx.budget.spend(SEEK_STEPS, as_steps=True)
     entries: list[bytes] | EncodedParts = _find(ctx, args, args[2], wanted, list)
     assert isinstance(entries, list), "a write is not sliced"
     return store(ctx, args[1], entries, "zrangestore")
@@ -116,7 +118,7 @@ def zlexcount(ctx: Context, args: list[bytes]) -> int:
     limits = _parse_member_range(args[2], args[3])
     found = ctx.open(SortedSet, args[1])
     if _scores_differ(found):
-        return len(_by_any_member(found, limits))
+        return len(_by_any_member(ctx, found, limits))
     return _count(ctx, found, _by_member(found, limits))
 
 
@@ -143,7 +145,7 @@ def zremrangebylex(ctx: Context, args: list[bytes]) -> int:
     limits = _parse_member_range(args[2], args[3])
     changed = ctx.open(SortedSet, args[1])
     if _scores_differ(changed):
-        entries = _by_any_member(changed, limits)
+        entries = _by_any_member(ctx, changed, limits)
         start = changed.position(entries[0]) if entries else 0
         return _remove(ctx, args[1], changed, start, start + len(entries), "zremrangebylex")
     interval = _by_member(changed, limits)
@@ -229,7 +231,7 @@ def _find(
             limits = _parse_member_range(wanted.low, wanted.high)
             found = ctx.open(SortedSet, key)
             if _scores_differ(found):
-                return shape(_by_any_member(found, limits, wanted))
+                return shape(_by_any_member(ctx, found, limits, wanted))
             interval = _by_member(found, limits)
         if wanted.offset < 0:
             return shape(())
@@ -362,7 +364,7 @@ def _scores_differ(found: SortedSet) -> bool:
 
 
 def _by_any_member(
-    found: SortedSet, limits: tuple[bytes, bytes | None] | None, wanted: _Range | None = None
+    ctx: Context, found: SortedSet, limits: tuple[bytes, bytes | None] | None, wanted: _Range | None = None
 ) -> list[bytes]:
     """Return the entries of a range by member, although scores differ.
 
@@ -370,6 +372,7 @@ def _by_any_member(
     skips the offset of LIMIT without a look at the members. Tests of clients rely on this.
 
     Args:
+        ctx: The context.
         found: A small sorted set that is not empty.
         limits: From `_parse_member_range`.
         wanted: Direction, offset and number of members. None: all of them.
@@ -378,6 +381,7 @@ def _by_any_member(
     if limits is None or offset < 0:
         return []
     low, high = limits
+    ctx.budget.spend(len(found) // COMPARED_MEMBERS_PER_STEP, as_steps=True)
     entries = list(found.entries(reverse=reverse))
     above = [entry[SCORE_BYTES:] >= low for entry in entries]
     below = [high is None or entry[SCORE_BYTES:] < high for entry in entries]

@@ -9,6 +9,8 @@ from respraft.costs import (
     CODE_ELEMENTS_MAX,
     DIGITS_PER_STEP,
     DRAW_ELEMENTS,
+    DRAW_STEPS,
+    FEW_DRAWS,
     FIRST_DRAW_ELEMENTS,
     NEXT_DRAW_ELEMENTS,
     NODE_ELEMENTS,
@@ -68,6 +70,7 @@ def spend_on_draws(ctx: Context, found: Value, count: int, size: int) -> None:
     ctx.budget.spend(work_of_draws(count, size, has_rows=has_rows))
     if has_rows:
         ctx.budget.spend(FIRST_DRAW_ELEMENTS + NEXT_DRAW_ELEMENTS * min(abs(count), size), as_weight=True)
+        ctx.budget.spend(DRAW_STEPS * min(abs(count), FEW_DRAWS), as_steps=True)
 
 
 def spend_on_digits(ctx: Context, text: bytes | None) -> None:

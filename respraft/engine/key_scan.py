@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, islice, takewhile
 from typing import Final, TypeAlias
 
-from respraft.costs import SEEK_STEPS
+from respraft.costs import RANDOM_KEY_STEPS
 from respraft.engine.context import Context, ExpiryAhead
 from respraft.keyspace.budget import LARGE_ROW_BYTES
 from respraft.keyspace.record import (
@@ -103,7 +103,7 @@ def scan_keys(ctx: Context, cursor: int, count: int) -> tuple[int, list[bytes]]:
 
 def random_key(ctx: Context) -> bytes | None:
     """Return a key, each about as likely as any other; None when there is none."""
-    ctx.budget.spend(2 * SEEK_STEPS, as_steps=True)
+    ctx.budget.spend(RANDOM_KEY_STEPS, as_steps=True)
     start = ctx.random.randrange(PLACES)
     behind = ctx.data.keys_from(start)
     in_front = takewhile(lambda key: key < place_start(start), ctx.data.keys_from(0))

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from respraft.costs import SPLIT_STEPS
 from respraft.keyspace.rank_index import Place, RankIndex
 from respraft.keyspace.rows import Rows
 
@@ -196,6 +197,7 @@ class Ranks:
 
     def _split(self, place: Place) -> None:
         """Make two parts out of one."""
+        self._rows.budget.step(SPLIT_STEPS)
         counts = self._counts
         half = PART_ROWS_MAX // 2
         before, after = islice(self._rows.keys(counts.name(place), held=False), half - 1, half + 1)
