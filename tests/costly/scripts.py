@@ -36,8 +36,10 @@ SECONDS_MAX: Final = {"script": 0.25, "transaction": 0.3}
 LOOP_S: Final = 0.001
 """What the loop of `_pace` takes on the idle host on which the weights were measured."""
 
-TRIES: Final = 3
-"""Measure so often what takes too long, because other programs may have disturbed it."""
+TRIES: Final = 5
+PAUSE_S: Final = 2
+"""Measure so often what takes too long, and wait in between: other programs can slow a core down for seconds.
+The shortest time counts."""
 
 NOW_MS: Final = 1_700_000_000_000
 SIZES: Final = {"small": 100, "large": 20_000}
@@ -148,7 +150,7 @@ class Machine:
             assert isinstance(reply, TooLong) or "too much" in reply.text, reply.text
             return took_s, (1.0,)
         return took_s, (
-            budget.work_used / budget.work_max,
+            max(budget.work_used, budget.work_of_steps) / budget.work_max,
             budget.bytes_used / FIRST_TRY_BYTES_MAX,
             self.machine._keyspace.written_bytes / FIRST_TRY_BYTES_MAX,
         )
@@ -194,20 +196,21 @@ def calls() -> list[str]:
 
 def measure_all(only: str) -> bool:
     """Print the seconds of the lines with this text. Return whether none takes too long."""
-    results = []
+    seconds: dict[tuple[str, str, str], float] = {}  # By kind, size and call.
+    lines = list(itertools.product([call for call in calls() if only in call], SIZES))
     with tempfile.TemporaryDirectory() as directory:
         machine = Machine(Path(directory))
-        for call, size in itertools.product([call for call in calls() if only in call], SIZES):
-            measured = [*machine.measure(call, size)]
-            for _ in range(1, TRIES):
-                if any(took_s > SECONDS_MAX[kind] for took_s, kind in measured):
-                    measured = [*map(min, measured, machine.measure(call, size))]
-            for took_s, kind in measured:
-                results.append((took_s, kind, size, call))
-                print(f"{took_s:.2f} {kind} {size} {call}", flush=True)
+        for tries in range(TRIES):
+            if tries and lines:
+                time.sleep(PAUSE_S)
+            for call, size in lines:
+                for took_s, kind in machine.measure(call, size):
+                    seconds[kind, size, call] = min(took_s, seconds.get((kind, size, call), took_s))
+                    print(f"{took_s:.2f} {kind} {size} {call}", flush=True)
+            slow = [(took_s, *each) for each, took_s in seconds.items() if took_s > SECONDS_MAX[each[0]]]
+            lines = sorted({(call, size) for _, _, size, call in slow})
         machine.close()
-    slow = sorted((result for result in results if result[0] > SECONDS_MAX[result[1]]), reverse=True)
-    rows = [(f"{took_s:.2f}", kind, size, f"`{call}`") for took_s, kind, size, call in slow]
+    rows = [(f"{took_s:.2f}", kind, size, f"`{call}`") for took_s, kind, size, call in sorted(slow)[::-1]]
     allowed = " and ".join(f"{seconds} s for a {kind}" for kind, seconds in SECONDS_MAX.items())
     print(f"\nLonger than {allowed}:\n" + markdown([("s", "in a", "keys", "call"), *rows]))
     return not slow

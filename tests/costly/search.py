@@ -46,8 +46,10 @@ NEED_AN_IMPORT: Final = ("raft.import|renew", "raft.import|run", "raft.import|en
 DRAWS_MAX: Final = 500
 """So often a call with an option is drawn, until one succeeds."""
 
+ROUNDS: Final = 5
 TRIES: Final = 4
-"""So often a call is measured that costs much, because other programs may have disturbed it."""
+"""A call that costs much is measured again, because other programs may have disturbed it. The lowest cost
+counts. Each round has several tries, because the processor's caches are cold after a pause."""
 
 
 class Gauge(Protocol):
@@ -55,6 +57,8 @@ class Gauge(Protocol):
 
     repeats: int
     """So many calls make the cost of measuring small."""
+    pause_s: float
+    """Between the rounds. Other programs can slow a core down for seconds."""
 
     def switch(self, *, on: bool) -> None: ...
 
@@ -65,6 +69,7 @@ class ProcessorTime:
     """In microseconds."""
 
     repeats = 3
+    pause_s = 2.0
 
     def switch(self, *, on: bool) -> None:
         pass
@@ -77,6 +82,7 @@ class Steps:
     """Calls of functions, and rows that iterations yield. Compiled modules would hide theirs."""
 
     repeats = 1
+    pause_s = 0.0
     count = 0
 
     def switch(self, *, on: bool) -> None:
@@ -164,11 +170,14 @@ class Search:
     def too_costly(self, results: list[Result], times: float = TIMES_MEDIAN_MAX) -> list[Result]:
         """Return the results that cost so many times the median, the highest first."""
         most = times * median(results)
-        for result in results:
-            for _ in range(1, TRIES):
-                if result.cost > most:
-                    again = self.measure(result.name, result.shape, result.args)
-                    result.cost = min(result.cost, again.cost)
+        for _ in range(ROUNDS):
+            if suspects := [result for result in results if result.cost > most]:
+                time.sleep(self._gauge.pause_s)
+            for result in suspects:
+                for _ in range(TRIES):
+                    if result.cost > most:
+                        again = self.measure(result.name, result.shape, result.args)
+                        result.cost = min(result.cost, again.cost)
         return sorted([result for result in results if result.cost > most], key=lambda result: -result.cost)
 
     def measure(self, name: str, shape: str, args: Args) -> Result:
