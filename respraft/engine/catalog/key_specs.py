@@ -5,6 +5,7 @@ Redis publishes (`catalog/documentation.py`). A command whose flags depend on it
 """
 
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from respraft.engine.catalog.definition import Args, Definition, MoreKeys, counted, keys_of
@@ -56,6 +57,9 @@ def key_uses(definition: Definition, args: Args) -> list[KeyUse]:
         return [] if "not_key" in flags[0] else uses  # Shard channels.
     uses = [KeyUse(key, each["flags"]) for each in specifications for key in _searched(each, args)]
     found = {use.key for use in uses}
+    if definition.name in (b"GEORADIUS", b"GEORADIUSBYMEMBER"):  # Log entries depend on this check, too.
+        after = [key for word, key in pairwise(args) if word.upper() in (b"STORE", b"STOREDIST")]
+        keys = list(dict.fromkeys([*keys, *after[-1:]]))
     return uses + [KeyUse(key, _READ_UPDATE) for key in keys if key not in found]
 
 
