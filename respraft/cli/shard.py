@@ -143,6 +143,12 @@ def _check_fits(server: Server, group: Description, planned: ShardMap, first: De
             raise _wrong(f"{where} belongs to another sharded cluster")
         if not group.map.has_place_of(planned):
             raise _wrong(f"{where} is in a sharded cluster with other groups or slots already")
+        for number, card in group.map.cards.items():
+            if card.origin != planned.cards[number].origin:
+                raise _wrong(
+                    f"the cluster at {server.address} has another group {number}. To replace that one, use "
+                    "`respraft shard repair`"
+                )
     elif group.keys:
         raise _wrong(f"{where} has {plural(group.keys, 'key')}. Only empty groups can form a sharded cluster")
     elif group.shared and group.shared != first.shared:
@@ -155,20 +161,24 @@ def _check_fits(server: Server, group: Description, planned: ShardMap, first: De
 def _repair(servers: Sequence[Server]) -> ShardMap:
     found = _describe_all(servers)
     maps = [each.map for each in found if each.map is not None]
-    if len(maps) < len(found) or len({each.name for each in maps}) > 1:
-        raise _wrong("these groups are not all of one sharded cluster")
-    if sorted(_numbers(servers, found)) != list(maps[0].cards):
+    if len({each.name for each in maps}) != 1 or any(each.keys for each in found if each.map is None):
+        raise _wrong("these groups are not all of one sharded cluster. A new group must be empty")
+    numbers = _numbers(servers, found)
+    if sorted(numbers) != list(maps[0].cards):
         raise _wrong(f"name one node of each of the groups {', '.join(map(str, maps[0].cards))}")
     cards: dict[int, Card] = {}
-    for server, each in zip(servers, found, strict=True):
-        old = max([known.cards[each.card.group] for known in maps], key=lambda card: card.version)
+    for server, number, each in zip(servers, numbers, found, strict=True):
+        old = max([known.cards[number] for known in maps], key=lambda card: card.version)
         if old.origin != each.card.origin:
             _refuse_if_running(server, old)
-            old = replace(each.card, version=old.version + 1)
+            old = replace(each.card, group=number, version=old.version + 1)
         cards[old.group] = old
     repaired = replace(maps[0], cards=dict(sorted(cards.items())))
-    for server, each in zip(servers, found, strict=True):
-        _send(server, "REPAIR", replace(repaired, group=each.card.group))
+    for server, number, each in zip(servers, numbers, found, strict=True):
+        if each.map is None:
+            _send(server, "CHECK", replace(repaired, group=number))
+    for server, number, each in zip(servers, numbers, found, strict=True):
+        _send(server, "CREATE" if each.map is None else "REPAIR", replace(repaired, group=number))
     return repaired
 
 

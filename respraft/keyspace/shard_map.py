@@ -109,6 +109,8 @@ class ShardMap(msgspec.Struct, frozen=True):
         for group, card in self.cards.items():
             if not 0 < group == card.group <= GROUPS_MAX or card.leader not in [n.id for n in card.nodes]:
                 return f"group {group} has a wrong number, or no leader"
+            if not 0 <= card.version < 1 << 62:
+                return f"group {group} has a wrong version"
             try:
                 for node in card.nodes:
                     parse_address(node.client), parse_address(node.peer)

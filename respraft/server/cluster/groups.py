@@ -241,6 +241,7 @@ class Groups(EffectReceiver):
         present = self.shard_map()
         if self.is_replaced():
             raise ReplyError("ERR", REPLACED)
+        await self.run(VERSIONS)  # A removed or cut-off node has old users, so it must not speak for them.
         try:
             await self._send(FIRST_GROUP, VERSIONS)
         except ReplyError as error:

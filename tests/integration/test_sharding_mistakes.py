@@ -1,0 +1,46 @@
+"""An operator's mistake gives no slot a second owner, and a removed node no say about the users."""
+
+import json
+
+import pytest
+import redis
+
+from respraft.cli.main import main
+from tests.integration.cluster import STEADY
+from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
+
+
+def test_only_repair_puts_an_empty_group_in_the_place_of_one_that_is_gone(tmp_path, capsys):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, second, empty = groups.start().addresses()
+        assert main(["shard", "create", first, second]) == 0
+        assert main(["shard", "create", first, empty]) == 2
+        assert "has another group 2" in capsys.readouterr().err
+        assert main(["shard", "repair", first, empty]) == 2
+        assert "still runs" in capsys.readouterr().err
+        with groups[1].client(1) as client, groups[3].client(1) as new:
+            assert new.info("cluster")["cluster_enabled"] == 0
+            client.acl_setuser("ann")
+            groups[2].kill(1)
+            assert main(["shard", "repair", first, empty]) == 0
+            with pytest.raises(redis.exceptions.MovedError, match=empty):
+                client.get("a")
+            assert new.set("a", "v")
+            eventually(lambda: new.acl_users() == ["ann", "default"])
+
+            known = json.loads(client.execute_command("RAFT.SHARD", "STATUS"))["map"]
+            known["cards"]["2"]["version"] = 2**64 - 1  # No later card could replace it.
+            with pytest.raises(redis.ResponseError, match="wrong version"):
+                client.execute_command("RAFT.SHARD", "REPAIR", json.dumps(known))
+
+
+def test_a_removed_node_cannot_change_the_users(tmp_path):
+    """Its own users are out of date, so it may accept a password that was revoked."""
+    with Sharded(tmp_path, nodes=2, settings=STEADY) as groups:
+        [removed] = groups.start().create()[2].followers()
+        with groups[2].client(groups[2].leader()) as leader, groups[2].client(removed) as client:
+            leader.execute_command("RAFT.NODE", "REMOVE", removed)
+            with pytest.raises(redis.ResponseError, match="NOCLUSTER"):
+                client.acl_setuser("ann")
+            assert leader.acl_users() == ["default"]
