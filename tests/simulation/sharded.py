@@ -41,7 +41,16 @@ from tests.simulation.clock import Schedule
 from tests.simulation.faults import Faults
 from tests.simulation.machine import Batch
 from tests.simulation.node import SimulatedNode
-from tests.simulation.sharded_client import AGAIN, CHANNEL, ONCE, PATIENCE_US, RETRY_US, TOKEN, ShardedClient
+from tests.simulation.sharded_client import (
+    AGAIN,
+    CHANNEL,
+    KEYS,
+    ONCE,
+    PATIENCE_US,
+    RETRY_US,
+    TOKEN,
+    ShardedClient,
+)
 from tests.simulation.sharded_host import GroupNetwork, SimulatedHost
 from tests.simulation.simulation import TICKS, Result, Simulation, failure_of, read
 from tests.simulation.tasks import Resume, Until, sleep, spawn
@@ -119,6 +128,8 @@ class RaftGroup(Simulation):
         """Of each node's last life."""
         self.slots: Slots | None = None
         """After the last entry that any node has applied."""
+        self.ever_served: set[bytes] = set()
+        """Those of the clients' keys that were this group's at some time."""
         self.submitted: list[_Submitted] = []
         self._rows: Mapping[bytes, bytes] = {}  # The last ones that were checked.
         self._calm_us = 0
@@ -208,6 +219,7 @@ class RaftGroup(Simulation):
         rows = self.reference.rows(index)
         if rows is not self._rows:
             self._rows, self.slots = rows, _slots_in(rows)
+            self.ever_served.update(filter(self.slots.serves, KEYS) if self.slots else ())
             self._check_keys(rows)
             self.cluster.check_owners()
         if batch is not None:

@@ -18,7 +18,7 @@ from tests.simulation.machine import DROPPED, as_sent
 from tests.simulation.tasks import sleep
 
 if TYPE_CHECKING:
-    from tests.simulation.sharded import ShardedSimulation
+    from tests.simulation.sharded import RaftGroup, ShardedSimulation
 
 TAGS: Final = tuple(b"{%c}" % letter for letter in b"abcdef")
 REGISTER, COUNTER, FADING = b"r", b"c", b"e"
@@ -110,11 +110,13 @@ class ShardedClient:
             answer = await group.submit(node, sent, 0 if cluster.is_calm else patience_us)
             replies = [as_sent(reply) for reply in answer.replies] if answer else []
             group.say(f"client {self._number} <- n{node.id} {replies!s:.500} {answer and answer.refusal}")
-            requests = self._hear(requests, replies, answer)
+            requests = self._hear(group, requests, replies, answer)
             if requests:
                 await sleep(cluster.schedule, rng.random() ** 4 * RETRY_US)
 
-    def _hear(self, requests: list[Request], replies: list[Any], answer: Answer | None) -> list[Request]:
+    def _hear(
+        self, group: "RaftGroup", requests: list[Request], replies: list[Any], answer: Answer | None
+    ) -> list[Request]:
         """Record the results. Return the requests to send again, and note where to."""
         is_unknown = answer is None or answer.refusal not in (None, Refusal.READ_UNCONFIRMED, *NOT_EXECUTED)
         if answer is None or answer.refusal is not None:
@@ -124,6 +126,9 @@ class ShardedClient:
         for place, request in enumerate(requests):
             is_once = request.sent[0] == ONCE
             code = code_of(replies[place]) if place < len(replies) else None
+            if is_once and code == DROPPED.code and request.commands[0][1] not in group.ever_served:
+                # The simulator has declared it long in front of the slot check. A real one gets MOVED.
+                code, self._address = None, ""
             if code == "":
                 self._record(request, [replies[place]] if request.is_plain else replies[place], last)
             elif code is None and is_unknown and not is_once and request.sent[0] != b"GET":
