@@ -277,7 +277,7 @@ LOCAL_MUTATIONS: Final = (
         40,
         _refused_consumers_stay,
         _REFUSING,
-        first=28,
+        first=1,
         shows="no client has received",
     ),
     Mutation(
