@@ -232,7 +232,7 @@ LOCAL_MUTATIONS: Final = (
         60,
         _undone_deletions_are_remembered,
         _BUSY_CHURN,
-        first=5,
+        first=66,
         shows=f"{_RECOUNT}|{_DIFFERS}",
     ),
     Mutation(
