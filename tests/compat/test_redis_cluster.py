@@ -10,7 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from respraft.commands.registry import KEYSPACE
@@ -106,12 +106,13 @@ def test_the_listed_sequences_get_the_replies_of_redis_cluster(both, lines):
 
 @pytest.mark.parametrize("family", FAMILIES)
 @given(data=st.data())
-@settings(max_examples=EXAMPLES or 2)
+@settings(max_examples=EXAMPLES or 2, phases=[Phase.generate])  # Over the wire, shrinking takes minutes.
 def test_random_sequences_get_the_replies_of_redis_cluster(both, family, data):
     lines = st.lists(st.one_of(FAMILIES[family], FAMILIES[family], STRINGS), min_size=20, max_size=40)
     drawn = [args for args in data.draw(lines) if family != "hyperloglog" or args[0] not in single.ON_BYTES]
     commands = [*drawn, *single.STATE]
-    both.compare([*map(tagged, commands)] if data.draw(st.booleans()) else commands)
+    commands = map(tagged, commands) if data.draw(st.booleans()) else commands
+    both.compare([*filter(has_its_keys, commands)])
 
 
 def test_each_command_with_keys_is_redirected_as_in_redis_cluster(both):
@@ -129,8 +130,10 @@ def test_each_command_with_keys_is_redirected_as_in_redis_cluster(both):
 
 def has_its_keys(args):
     """Tell whether `numkeys` is right, if there is one. If not, the errors may differ."""
-    place = NUMKEYS.get(args[0])
-    return place is None or len(args) <= place or 0 < int(args[place]) < len(args) - place
+    place = NUMKEYS.get(args[0].lower())
+    if place is None or len(args) <= place:
+        return True
+    return args[place].isdigit() and 0 < int(args[place]) < len(args) - place
 
 
 @pytest.mark.parametrize("lines", CONVERSATIONS)
