@@ -343,7 +343,8 @@ def _refuse_other_groups(plan: Plan) -> None:
 
 def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
     """Form the sharded cluster, unless it exists. Return why that has failed, or ""."""
-    from respraft.cli.shard import create, describe
+    from respraft.cli.shard_groups import describe
+    from respraft.cli.shard_members import create
 
     ports = {node.plan.group: node.plan.ports(node.node_id)["client"] for node in ready}
     servers = [Server(host=HOST, port=port) for port in ports.values()]

@@ -1,266 +1,218 @@
-"""`respraft shard`: forms a sharded cluster with RAFT.SHARD, and shows its groups."""
+"""`respraft shard`: each action makes a plan, shows it, and carries it out unless it is a dry run."""
 
 import argparse
-import contextlib
-import re
-from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass
-from typing import Final
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
 
-import msgspec
-from msgspec.structs import replace
+from msgspec import structs
 
-from respraft.cli.connect import first_answer, raft_status, servers_of
-from respraft.cli.output import Failed, plural, print_json, print_table, say
-from respraft.cli.survey import SILENCE_S, at, survey_any
-from respraft.config.schema import GROUPS_MAX
+from respraft.cli import shard_members as members
+from respraft.cli import shard_moves as moves
+from respraft.cli import shard_status
+from respraft.cli.connect import reach, servers_of
+from respraft.cli.output import Failed, plural, print_json, print_table, say, warn
+from respraft.cli.progress import status
+from respraft.cli.shard_groups import Group, all_groups, first_group, send, wrong
+from respraft.cli.survey import at
 from respraft.config.values import ConfigError
-from respraft.exit_codes import EXIT_FAILED, EXIT_OK, EXIT_WRONG
-from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Card, ShardMap, SlotRange
-from respraft.net.client import Connection, Server, ServerError, ServerFailed
-from respraft.server.cluster.groups import REPLACED
-from respraft.server.commands.raft_shard import Description
-from respraft.server.stats.diagnosis import judge
+from respraft.exit_codes import EXIT_FAILED, EXIT_OK
+from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap
+from respraft.net.client import Connection, ServerError, fields_of, server_at
+from respraft.net.url import parse_urls
 
-_UNCHANGED: Final = "Nothing was changed"
-_RANGE: Final = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
+PAUSE_S_MAX: Final = 3600
+
+Document: TypeAlias = dict[str, object]
 
 
-@dataclass(frozen=True, slots=True)
-class GroupState:
-    """A group. These are also the fields of `shard status --json`."""
+class _Run:
+    """One call of the program."""
 
-    group: int
-    slots: str
-    slot_count: int
-    leader: str | None
-    nodes: int
-    ready_nodes: int | None
-    keys: int | None
-    works: bool
-    findings: list[str]
+    def __init__(self, arguments: argparse.Namespace) -> None:
+        self.arguments = arguments
+        self.servers = servers_of(arguments)
+        self.is_dry: bool = getattr(arguments, "dry_run", False)
+        self.code = EXIT_OK
+
+    def say(self, line: str) -> None:
+        if not self.arguments.json:
+            say(line)
+
+    def table(self, header: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
+        if not self.arguments.json:
+            print_table(header, [[str(cell) for cell in row] for row in rows])
+
+    def groups_of(self, shown: ShardMap) -> Document:
+        rows = [(n, shown.slots_text(n), shown.cards[n].leader_first()[0].client) for n in shown.groups()]
+        self.table(["group", "slots", "leader"], rows)
+        return {"groups": [{"group": group, "slots": slots} for group, slots, _ in rows]}
 
 
 def run(arguments: argparse.Namespace) -> int:
     """Carry out the action of the arguments, and return the exit code."""
-    servers = servers_of(arguments)
+    call = _Run(arguments)
     if arguments.action == "status":
-        return _status(servers, as_json=arguments.json)
-    formed = create(servers, arguments.slots) if arguments.action == "create" else _repair(servers)
+        return shard_status.show(first_group(call.servers), as_json=arguments.json)
+    document = _ACTIONS[arguments.action](call)
+    if call.is_dry:
+        call.say("This was a dry run. Nothing was changed.")
     if arguments.json:
-        print_json({"groups": [{"group": each, "slots": formed.slots_text(each)} for each in formed.cards]})
+        print_json({**document, "dry_run": call.is_dry})
+    return call.code
+
+
+def _create(call: _Run) -> Document:
+    formed = members.create(call.servers, call.arguments.slots)
+    call.say(f"The cluster has {plural(len(formed.cards), 'group')}. Clients must use Cluster mode.")
+    return call.groups_of(formed)
+
+
+def _enable(call: _Run) -> Document:
+    server = reach(call.servers)
+    planned = members.planned_alone(server)
+    if planned is None:
+        call.say("The cluster is sharded already.")
     else:
-        say(f"The cluster has {plural(len(formed.cards), 'group')}. Clients must use Cluster mode.")
-        print_table(
-            ["group", "slots", "leader"],
-            [
-                [str(n), formed.slots_text(n), card.leader_first()[0].client]
-                for n, card in formed.cards.items()
-            ],
+        call.say(
+            "The cluster becomes group 1, with all slots. Commands with keys of several slots will fail."
         )
-    return EXIT_OK
+    if call.is_dry:
+        return {}
+    if planned is not None:
+        send(server, "CREATE", planned)
+    group = first_group([server])
+    if group.map.unindexed is not None:
+        moves.watch(all_groups(group), "Building the slot index")
+    call.say("Let clients use Cluster mode before you move slots to other groups.")
+    return call.groups_of(group.map)
 
 
-def describe(server: Server, silence_s: float = 30.0) -> Description:
-    """Return the group of a node. Raises ServerFailed."""
-    with Connection(server, silence_s=silence_s) as connection:
-        raft_status(connection)
-        reply = connection.ask(["RAFT.SHARD", "STATUS"])
-    if isinstance(reply, ServerError):
-        reason = "its release has no sharding. Upgrade it" if "unknown command" in str(reply) else reply
-        raise ServerFailed(f"{server.address} cannot describe its group: {reason}")
-    return msgspec.json.decode(reply, type=Description)
+def _add(call: _Run) -> Document:
+    url, *others = parse_urls(call.arguments.new)
+    if others or url.path:
+        raise ConfigError("NEW must be the host:port of one node. Add one group at a time")
+    groups = all_groups(first_group(call.servers))
+    first, new = groups[FIRST_GROUP], server_at(url)
+    server = structs.replace(at(first.server, new.address), may_be_open=True)
+    planned = members.planned_with(groups, server)
+    call.say(f"The group at {server.address} becomes group {planned.group}.")
+    if not call.is_dry:
+        with status("Adding the group"):
+            members.add(first, server, planned)
+        call.say("Added. `respraft shard rebalance` gives it slots.")
+    return {"group": planned.group}
 
 
-def create(servers: Sequence[Server], slots: Sequence[str] = ()) -> ShardMap:
-    """Form a sharded cluster of the groups of these nodes, or complete it. Raises Failed and ServerFailed."""
-    if len(servers) > GROUPS_MAX:
-        raise ConfigError(f"a cluster can have at most {GROUPS_MAX} groups")
-    if slots and len(slots) != len(servers):
-        raise ConfigError(f"there are {plural(len(servers), 'group')}, so give --slots as often, or never")
-    found = _describe_all(servers)
-    numbers = _numbers(servers, found)
-    cards = {number: replace(each.card, group=number) for number, each in zip(numbers, found, strict=True)}
-    if FIRST_GROUP not in cards:
-        raise _wrong(f"no address is in group {FIRST_GROUP}, which keeps the users and settings")
-    planned = ShardMap(
-        f"{cards[FIRST_GROUP].origin:016x}", _ranges(numbers, slots), dict(sorted(cards.items()))
-    )
-    if mistake := planned.mistake():
-        raise _wrong(mistake)
-    first = found[numbers.index(FIRST_GROUP)]
-    for server, number, each in zip(servers, numbers, found, strict=True):
-        _check_fits(server, each, replace(planned, group=number), first)
-    for step in ("CHECK", "CREATE"):
-        for number, server in sorted(zip(numbers, servers, strict=True), key=lambda pair: -pair[0]):
-            _send(server, step, replace(planned, group=number))
-    return planned
+def _remove(call: _Run) -> Document:
+    number = call.arguments.group
+    groups = members.removable(first_group(call.servers), number)
+    call.say(f"Group {number} has no slots, and leaves." if groups else f"Group {number} has left already.")
+    if groups and not call.is_dry:
+        with status("Removing the group"):
+            members.remove(groups, number)
+        call.say("Removed. Stop its nodes. To use them again, delete their data directories.")
+    return {"group": number}
 
 
-def _describe_all(servers: Sequence[Server]) -> list[Description]:
-    found = [describe(server) for server in servers]
-    seen: dict[int, Server] = {}
-    for server, each in zip(servers, found, strict=True):
-        other = seen.setdefault(each.card.origin, server)
-        if other is not server:
-            raise _wrong(
-                f"{other.address} and {server.address} are in one group. Name one node of each group"
-            )
+def _move(call: _Run) -> Document:
+    arguments = call.arguments
+    if not 0 <= arguments.max_pause <= PAUSE_S_MAX:
+        raise ConfigError(f"--max-pause is {arguments.max_pause:g}; it must be between 0 and {PAUSE_S_MAX}")
+    planner: moves.Planner = moves.balanced
+    if arguments.action == "move":
+        ranges = members.parse_slots(arguments.slots)
+        planner = moves.to_group({s for first, last in ranges for s in range(first, last + 1)}, arguments.to)
+    elif arguments.action == "drain":
+        planner = moves.drained(arguments.group)
+
+    def show(steps: list[moves.Step]) -> None:
+        call.table(["slots", "from group", "to group"], [(f"{s.first}-{s.last}", *s[2:]) for s in steps])
+
+    seed, skipped = first_group(call.servers), list[int]()
+    if not call.is_dry:
+        pause_ms = max(1, round(1000 * arguments.max_pause)) if arguments.max_pause else 0
+        steps, skipped = moves.carry_out(seed, planner, pause_ms, show)
+        call.say("Done." if steps else "No slot has to move.")
+    elif steps := moves.steps_of(all_groups(seed), planner):
+        show(steps)
+    if skipped:
+        warn(
+            f"these slots stay, because their writes would wait longer than --max-pause: "
+            f"{', '.join(map(str, skipped))}. See CLUSTER GETKEYSINSLOT. --max-pause 0 moves them"
+        )
+        call.code = EXIT_OK if arguments.action == "rebalance" else EXIT_FAILED
+    return {"moves": [step._asdict() for step in steps], "skipped": skipped}
+
+
+def _cancel(call: _Run) -> Document:
+    count = moves.cancel(first_group(call.servers))
+    call.say(f"Cancelled the moves of {plural(count, 'slot')}. Slots that have moved stay where they are.")
+    return {"cancelled_slots": count}
+
+
+def _repair(call: _Run) -> Document:
+    groups = members.settled_groups(call.servers, cancels=not call.is_dry)
+    if not any(group.about.is_replaced for group in groups):
+        call.say("No group was restored or recovered, so there is nothing to repair.")
+        return call.groups_of(groups[0].map) | {"lost": []}
+    settled, lost = members.repaired(groups)
+    document = call.groups_of(settled)
+    for each in lost:
+        warn(f"no group has the keys of slots {each.first}-{each.last}. Group {each.group} begins them anew")
+    if not call.is_dry:
+        members.repair(groups, settled)
+        call.say("Repaired.")
+    return document | {"lost": [[each.first, each.last] for each in lost]}
+
+
+def _leaders(call: _Run) -> Document:
+    groups = all_groups(first_group(call.servers))
+    hosts = {_host_of(node) for group in groups.values() for node in group.about.card.nodes}
+    led: Counter[object] = Counter()
+    chosen: dict[int, GroupNode] = {}
+
+    def place(node: GroupNode) -> object:
+        return _host_of(node) if len(hosts) > 1 else node.id
+
+    for number, group in groups.items():
+        voters = _ready_voters(group)
+        chosen[number] = min(voters, key=lambda node: (led[place(node)], node.id != group.about.card.leader))
+        led[place(chosen[number])] += 1
+    changes = {n: node for n, node in chosen.items() if node.id != groups[n].about.card.leader}
+    if changes:
+        call.table(["group", "next leader"], [(number, node.client) for number, node in changes.items()])
+    for number, node in () if call.is_dry else changes.items():
+        with status(f"Group {number}"), Connection(groups[number].server) as connection:
+            if isinstance(reply := connection.ask(["RAFT.TRANSFER_LEADER", node.id]), ServerError):
+                raise Failed(f"group {number} keeps its leader: {reply}. Repeat this command")
+    if not (changes and call.is_dry):
+        call.say("The leaders are spread evenly.")
+    return {"transfers": [{"group": number, "leader": node.client} for number, node in changes.items()]}
+
+
+def _host_of(node: GroupNode) -> str:
+    return node.peer.rpartition(":")[0]
+
+
+def _ready_voters(group: Group) -> list[GroupNode]:
+    with Connection(group.server) as connection:
+        voters = [row["id"] for row in map(fields_of, connection.raft_status()["members"]) if row["voter"]]
+    found = [node for node in group.about.card.leader_first() if node.ready and node.id in voters]
+    if not found:
+        raise wrong(f"group {group.map.group} has no ready voter")
     return found
 
 
-def _numbers(servers: Sequence[Server], found: Sequence[Description]) -> list[int]:
-    """Return the number of each group. One that has a map is checked later."""
-    taken: dict[int, Server] = {}
-    for server, each in zip(servers, found, strict=True):
-        other = taken.setdefault(each.card.group, server)
-        if each.card.group and other is not server:
-            raise _wrong(f"{other.address} and {server.address} are both a group {each.card.group}")
-    free = (number for number in range(1, GROUPS_MAX + 1) if number not in taken)
-    return [each.card.group or next(free) for each in found]
-
-
-def _ranges(numbers: Sequence[int], slots: Sequence[str]) -> tuple[SlotRange, ...]:
-    if not slots:  # As redis-cli divides them.
-        ends = [round(SLOTS * place / len(numbers)) for place in range(len(numbers) + 1)]
-        return tuple(
-            SlotRange(ends[at], ends[at + 1] - 1, number) for at, number in enumerate(sorted(numbers))
-        )
-    ranges = []
-    for number, text in zip(numbers, slots, strict=True):
-        for part in [] if text == "none" else text.split(","):
-            if not (match := _RANGE.fullmatch(part.strip())):
-                raise _wrong(f"--slots has {part!r}. Write ranges such as 0-99,200, or none")
-            ranges.append(SlotRange(int(match[1]), int(match[2] or match[1]), number))
-    return tuple(sorted(ranges))
-
-
-def _check_fits(server: Server, group: Description, planned: ShardMap, first: Description) -> None:
-    where = f"the group at {server.address}"
-    if group.map is not None:
-        if group.map.name != planned.name:
-            raise _wrong(f"{where} belongs to another sharded cluster")
-        if not group.map.has_place_of(planned):
-            raise _wrong(f"{where} is in a sharded cluster with other groups or slots already")
-        for number, card in group.map.cards.items():
-            if card.origin != planned.cards[number].origin:
-                raise _wrong(
-                    f"the cluster at {server.address} has another group {number}. To replace that one, use "
-                    "`respraft shard repair`"
-                )
-    elif group.keys:
-        raise _wrong(f"{where} has {plural(group.keys, 'key')}. Only empty groups can form a sharded cluster")
-    elif group.shared and group.shared != first.shared:
-        raise _wrong(
-            f"{where} has users or replicated settings that differ from those of group {FIRST_GROUP}, which "
-            "would replace them. Make them equal"
-        )
-
-
-def _repair(servers: Sequence[Server]) -> ShardMap:
-    found = _describe_all(servers)
-    maps = [each.map for each in found if each.map is not None]
-    if len({each.name for each in maps}) != 1 or any(each.keys for each in found if each.map is None):
-        raise _wrong("these groups are not all of one sharded cluster. A new group must be empty")
-    numbers = _numbers(servers, found)
-    if sorted(numbers) != list(maps[0].cards):
-        raise _wrong(f"name one node of each of the groups {', '.join(map(str, maps[0].cards))}")
-    cards: dict[int, Card] = {}
-    for server, number, each in zip(servers, numbers, found, strict=True):
-        old = max([known.cards[number] for known in maps], key=lambda card: card.version)
-        if old.origin != each.card.origin:
-            _refuse_if_running(server, old)
-            old = replace(each.card, group=number, version=old.version + 1)
-        cards[old.group] = old
-    repaired = replace(maps[0], cards=dict(sorted(cards.items())))
-    for server, number, each in zip(servers, numbers, found, strict=True):
-        if each.map is None:
-            _send(server, "CHECK", replace(repaired, group=number))
-    for server, number, each in zip(servers, numbers, found, strict=True):
-        _send(server, "CREATE" if each.map is None else "REPAIR", replace(repaired, group=number))
-    return repaired
-
-
-def _refuse_if_running(login: Server, old: Card) -> None:
-    for node in old.nodes:
-        with contextlib.suppress(ServerFailed):
-            if describe(at(login, node.client), SILENCE_S).card.origin == old.origin:
-                raise _wrong(f"a node of the old group {old.group} still runs at {node.client}. Stop it")
-
-
-def _send(server: Server, step: str, planned: ShardMap) -> None:
-    outcome = _UNCHANGED if step == "CHECK" else "Other groups may be changed already: repeat this command"
-    try:
-        with Connection(server) as connection:
-            reply = connection.ask(["RAFT.SHARD", step, msgspec.json.encode(planned)])
-    except ServerFailed as error:
-        raise Failed(f"{error}. {outcome}") from error
-    if isinstance(reply, ServerError):
-        raise Failed(f"{server.address}: {str(reply).removeprefix('ERR ')}. {outcome}")
-
-
-def _wrong(text: str) -> Failed:
-    return Failed(f"{text}. {_UNCHANGED}", EXIT_WRONG)
-
-
-def _status(servers: Sequence[Server], *, as_json: bool) -> int:
-    server, own = first_answer(servers, lambda server: (server, describe(server)))
-    known = own.map
-    if known is None:
-        raise Failed(f"the cluster at {server.address} is not sharded. Use `respraft status`", EXIT_WRONG)
-    with ThreadPoolExecutor(len(known.cards)) as threads:
-        groups = list(threads.map(lambda group: _state_of(server, known, group), known.cards))
-    broken = [each for each in groups if not each.works]
-    is_healthy = not any(each.findings for each in groups) and not broken
-    if as_json:
-        print_json({"healthy": is_healthy, "works": not broken, "groups": [*map(asdict, groups)]})
-        return EXIT_OK if is_healthy else EXIT_FAILED
-    lost = sum(each.slot_count for each in broken)
-    say(f"{plural(lost, 'slot')} of {SLOTS} cannot be used." if lost else "All slots are served.")
-    for each in groups:
-        for finding in each.findings:
-            say(f"- Group {each.group}: {finding}")
-    rows = [
-        [
-            str(each.group),
-            each.slots,
-            each.leader or "",
-            "" if each.ready_nodes is None else f"{each.ready_nodes} of {each.nodes}",
-            "" if each.keys is None else f"{each.keys:,}",
-        ]
-        for each in groups
-    ]
-    print()
-    print_table(["group", "slots", "leader", "ready", "keys"], rows)
-    return EXIT_OK if is_healthy else EXIT_FAILED
-
-
-def _state_of(server: Server, known: ShardMap, group: int) -> GroupState:
-    """Ask a group itself. If this tool cannot reach it, go by what the group of `server` says."""
-    card, slots = known.cards[group], (group, known.slots_text(group), known.count_slots(group))
-    servers = [server] if group == known.group else [at(server, node.client) for node in card.leader_first()]
-
-    def ask(each: Server) -> tuple[Server, Description]:
-        found = describe(each, SILENCE_S)
-        if found.map is None or (found.map.name, found.map.group) != (known.name, group):
-            raise ServerFailed(f"{each.address} is not in this group")
-        return each, found
-
-    try:
-        reached, found = first_answer(servers, ask)
-        nodes = survey_any([reached])
-    except ServerFailed as error:
-        works = group not in known.silent
-        others = "answers" if works else "does not answer"
-        text = f"It {others} group {known.group}, and this tool cannot reach it: {error}."
-        return GroupState(*slots, None, len(card.nodes), None, None, works, [text])
-    verdict = judge(nodes)
-    findings = [*([] if verdict.works else [verdict.headline]), *verdict.findings]
-    if found.is_replaced:
-        findings.append(f"{REPLACED.capitalize()}.")
-    elif found.map is not None and found.map.silent and verdict.works:
-        findings.append(f"It gets no answer from group {', '.join(map(str, found.map.silent))}.")
-    leader = next((node.address for node in nodes if node.role == "leader" and node.takes_part), None)
-    ready = sum(node.is_ready for node in nodes)
-    return GroupState(*slots, leader, len(nodes), ready, found.keys, verdict.works, findings)
+_ACTIONS: Final[dict[str, Callable[[_Run], Document]]] = {
+    "add": _add,
+    "cancel": _cancel,
+    "create": _create,
+    "drain": _move,
+    "enable": _enable,
+    "leaders": _leaders,
+    "move": _move,
+    "rebalance": _move,
+    "remove": _remove,
+    "repair": _repair,
+}

@@ -9,9 +9,8 @@ from respraft.engine.context import Context
 from respraft.engine.long.sliced_reads import read_keys
 from respraft.engine.parsing.arguments import parse_from
 from respraft.engine.parsing.numbers import parse_int64
-from respraft.keyspace.rows import Rows
 from respraft.keyspace.shard_map import SLOTS
-from respraft.keyspace.slots import slot_of, slot_prefix
+from respraft.keyspace.slots import slot_of, slot_prefix, without_slot
 from respraft.resp.errors import ReplyError
 
 
@@ -25,8 +24,8 @@ def keyslot(_ctx: Context, args: Args) -> int:
 def countkeysinslot(ctx: Context, args: Args) -> int:
     """Count the keys of a slot. Without sharding, this scans all keys, and may miss new ones."""
     slot = _parse_slot(args[2])
-    if ctx.data.slot_index is not None:
-        return sum(1 for _ in _indexed(ctx, ctx.data.slot_index, slot, held=False))
+    if _is_indexed(ctx):
+        return sum(1 for _ in _indexed(ctx, slot, held=False))
     return sum(read_keys(ctx, args, lambda keys: [len(_in_slot(slot, keys))]))
 
 
@@ -34,16 +33,21 @@ def countkeysinslot(ctx: Context, args: Args) -> int:
 def getkeysinslot(ctx: Context, args: Args) -> list[bytes]:
     """Find keys of a slot. Without sharding, this scans all keys, and may miss new ones."""
     slot, most = _parse_slot(args[2]), parse_from(args[3], 0, "Invalid slot or number of keys")
-    if ctx.data.slot_index is not None:
-        return list(islice(_indexed(ctx, ctx.data.slot_index, slot, held=True), most))
+    if _is_indexed(ctx):
+        return list(islice(_indexed(ctx, slot, held=True), most))
     return read_keys(ctx, args, partial(_in_slot, slot), most)
 
 
-def _indexed(ctx: Context, index: Rows, slot: int, *, held: bool) -> Iterator[bytes]:
-    prefix = slot_prefix(slot)
-    for row in index.keys(prefix, slot_prefix(slot + 1), held=held):
+def _is_indexed(ctx: Context) -> bool:
+    return ctx.keyspace.slots is not None and ctx.keyspace.slots.map.unindexed is None
+
+
+def _indexed(ctx: Context, slot: int, *, held: bool) -> Iterator[bytes]:
+    index = ctx.data.slot_index
+    assert index is not None, "a sharded cluster has one"
+    for row in index.keys(slot_prefix(slot), slot_prefix(slot + 1), held=held):
         ctx.budget.spend(1)
-        yield row[len(prefix) :]
+        yield without_slot(row)
 
 
 def _parse_slot(text: bytes) -> int:

@@ -17,6 +17,7 @@ from respraft.commands import (
     internal,
     keys,
     lists,
+    moves,
     objects,
     pubsub,
     raft,
@@ -74,7 +75,7 @@ KEYSPACE_COMMANDS: Final = defined_in(
 """The commands that work on the keyspace. A new module of commands is added here."""
 
 KEYSPACE: Final = CommandTable(
-    (*KEYSPACE_COMMANDS, *defined_in(internal, shards)), home=f"{__name__}:KEYSPACE"
+    (*KEYSPACE_COMMANDS, *defined_in(internal, shards, moves)), home=f"{__name__}:KEYSPACE"
 )
 """All commands that the keyspace runs. `server/commands/` has the table of what clients may send."""
 

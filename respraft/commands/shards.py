@@ -4,20 +4,25 @@ The groups send them to each other (`server/cluster/directory.py`). Each may com
 Their arguments and replies are MessagePack. None of them fails after a change, so they need no undo.
 """
 
-from typing import Final
+from collections.abc import Callable
 
 import msgspec
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Kind, command
+from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Function, Kind, command
 from respraft.engine.context import Context
 from respraft.engine.effects import MAP_CHANGED, MESSAGE, SETTINGS_CHANGED, USERS_CHANGED
 from respraft.keyspace.settings import DEFAULTS
-from respraft.keyspace.shard_map import FIRST_GROUP, Card, ShardMap
+from respraft.keyspace.shard_map import FIRST_GROUP, VERSIONS_A_LIFE, Card, Phase, ShardMap, SlotRange
 from respraft.resp.errors import ReplyError
 
-_FLAGS: Final = NO_SCRIPT | INTERNAL
+
+def shard_command(
+    name: str, arity: int, kind: Kind = Kind.WRITE, flags: int = 0
+) -> Callable[[Function], Function]:
+    """Define a subcommand of SHARD."""
+    return command(f"SHARD|{name}", arity=arity, kind=kind, flags=NO_SCRIPT | INTERNAL | flags, level=4)
 
 
 class Shared(msgspec.Struct, frozen=True):
@@ -34,6 +39,7 @@ class Versions(msgspec.Struct, frozen=True):
 
     cards: dict[int, int]
     shared: int
+    origins: dict[int, int]
 
 
 class Relayed(msgspec.Struct, frozen=True, array_like=True):
@@ -45,9 +51,12 @@ class Relayed(msgspec.Struct, frozen=True, array_like=True):
     text: bytes
 
 
-@command("SHARD|CREATE", arity=3, kind=Kind.WRITE, flags=_FLAGS, level=4)
+@shard_command("CREATE", 3)
 def create(ctx: Context, args: Args) -> int:
-    """Make this empty cluster a group of a sharded one: SHARD CREATE map. Return 0 if it is already."""
+    """Make this cluster a group of a sharded one: SHARD CREATE map. Return 0 if it is already.
+
+    Only the single group of a map may have keys. It gets its slot index afterwards, in steps.
+    """
     new, keyspace = msgpack.decode(args[2], type=ShardMap), ctx.keyspace
     if keyspace.slots is not None:
         if keyspace.slots.map.has_place_of(new):
@@ -57,57 +66,109 @@ def create(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", mistake)
     if new.group not in new.cards:
         raise ReplyError("ERR", f"there is no group {new.group}")
-    if keyspace.sizes():
-        raise ReplyError("ERR", "this group has keys. Only empty groups can form a sharded cluster")
-    _change(ctx, replace(new, shared_version=int(new.group == FIRST_GROUP), silent=(), heard={}))
+    sizes, is_alone = keyspace.sizes(), len(new.cards) == 1
+    if sizes and not is_alone:
+        raise ReplyError("ERR", "this group has keys. Only empty groups can form or join a sharded cluster")
+    if others := sorted(sizes.keys() - {0}):
+        raise ReplyError("ERR", f"database {others[0]} has keys, and a sharded cluster has only database 0")
+    own = ShardMap(new.name, new.ranges, new.cards, new.group, shared_version=int(new.group == FIRST_GROUP))
+    change_map(ctx, replace(own, unindexed=b"" if sizes else None, has_history=is_alone))
     return 1
 
 
-@command("SHARD|CARD", arity=4, kind=Kind.WRITE, flags=_FLAGS, level=4)
+@shard_command("CARD", 4)
 def own_card(ctx: Context, args: Args) -> int:
-    """Store what the leader of this group sees: SHARD CARD card silent-groups. Return the card's version.
-
-    A card with another origin counts only if its version is higher: `shard repair` sends such a one.
-    """
-    present, card = _map(ctx), msgpack.decode(args[2], type=Card)
+    """Store what the leader of this group sees: SHARD CARD card silent-groups. Return the card's version."""
+    present, card = map_of(ctx), msgpack.decode(args[2], type=Card)
     silent = msgpack.decode(args[3], type=tuple[int, ...])
     old = present.cards[present.group]
-    if card.origin != old.origin:
-        if card.version <= old.version:
-            return old.version
-    elif card.term < old.term:
+    if card.origin != old.origin or card.term < old.term:
         return old.version
-    else:
-        card = replace(card, version=old.version + (replace(card, version=old.version) != old))
-    _change(ctx, replace(present, cards=present.cards | {present.group: card}, silent=silent))
+    card = replace(card, version=old.version, is_removed=old.is_removed)
+    card = replace(card, version=old.version + (card != old))
+    change_map(ctx, replace(present, cards=present.cards | {present.group: card}, silent=silent))
     return card.version
 
 
-@command("SHARD|LEARN", arity=3, kind=Kind.WRITE, flags=_FLAGS, level=4)
+@shard_command("LEARN", 4)
 def learn(ctx: Context, args: Args) -> int:
-    """Store the newer ones of other groups' cards: SHARD LEARN cards. Return how many there were."""
-    present = _map(ctx)
+    """Store what is newer among another group's cards and owners: SHARD LEARN cards ranges. Count the cards.
+
+    That never changes the slots of this group. It takes its own card only if that was removed, or if it has
+    another origin: then a restored group has taken the place of this one.
+    """
+    before = present = map_of(ctx)
     cards, heard, count = dict(present.cards), dict(present.heard), 0
     for card in msgpack.decode(args[2], type=list[Card]):
         old = cards.get(card.group)
-        if old is not None and card.group != present.group and card.version > old.version and card.nodes:
-            cards[card.group], count = card, count + 1
-            if card.origin != old.origin:  # Its revisions may have fallen.
-                heard.pop(card.group, None)
-    if count:
-        _change(ctx, replace(present, cards=cards, heard=heard))
+        if old is not None and not _is_newer(card, old, is_own=card.group == present.group):
+            continue
+        cards[card.group], count = card, count + 1
+        if old is None or card.origin != old.origin:  # Its revisions may have fallen.
+            heard.pop(card.group, None)
+    for new in msgpack.decode(args[3], type=list[SlotRange]):
+        for old_range in before.overlapping(new.first, new.last):
+            if (
+                new.epoch > old_range.epoch
+                and new.group in cards
+                and present.group not in (new.group, old_range.group)
+            ):
+                first, last = max(new.first, old_range.first), min(new.last, old_range.last)
+                present = present.assigned(replace(new, first=first, last=last))
+    if count or present is not before:
+        present = replace(present, cards=dict(sorted(cards.items())), heard=heard)
+        kept = tuple(each for each in present.plan.ranges if each.group in present.groups())
+        change_map(ctx, replace(present, plan=replace(present.plan, ranges=kept)))
     return count
 
 
-@command("SHARD|VERSIONS", arity=2, kind=Kind.READ, flags=_FLAGS, level=4)
+def _is_newer(card: Card, old: Card, *, is_own: bool) -> bool:
+    if card.origin == old.origin and card.is_removed != old.is_removed:
+        return card.is_removed
+    return card.version > old.version and not (is_own and card.origin == old.origin)
+
+
+@shard_command("ADMIT", 3)
+def admit(ctx: Context, args: Args) -> int:
+    """Give a new group its number, in group 1: SHARD ADMIT card. Return the version of its card."""
+    present, card = map_of(ctx), msgpack.decode(args[2], type=Card)
+    old = present.cards.get(card.group)
+    if old is not None and not old.is_removed:
+        if old.origin != card.origin:
+            raise ReplyError("ERR", f"there is a group {card.group} already")
+        return old.version
+    card = replace(card, version=1 if old is None else old.version + VERSIONS_A_LIFE)
+    change_map(ctx, replace(present, cards=dict(sorted((present.cards | {card.group: card}).items()))))
+    return card.version
+
+
+@shard_command("LEAVE", 3)
+def leave(ctx: Context, args: Args) -> int:
+    """Note that a group without slots is removed: SHARD LEAVE group. That group itself is asked first."""
+    present, group = map_of(ctx), int(args[2])
+    card, move = present.cards.get(group), present.move
+    if card is None or group == FIRST_GROUP:
+        raise ReplyError("ERR", f"group {group} cannot be removed")
+    is_moving = move is not None and move.phase is not Phase.CANCELLED and group in (move.source, move.target)
+    if present.ranges_of(group) or is_moving:
+        raise ReplyError("ERR", f"group {group} has slots, or is in a move")
+    card = replace(card, is_removed=True, version=card.version + 1)
+    kept = tuple(each for each in present.plan.ranges if each.group != group)
+    plan = replace(present.plan, ranges=kept)
+    change_map(ctx, replace(present, cards=present.cards | {group: card}, plan=plan))
+    return 1
+
+
+@shard_command("VERSIONS", 2, Kind.READ)
 def versions(ctx: Context, _args: Args) -> bytes:
     """Return `Versions`."""
-    present = _map(ctx)
+    present = map_of(ctx)
     cards = {group: card.version for group, card in present.cards.items()}
-    return msgpack.encode(Versions(cards, present.shared_version))
+    origins = {group: card.origin for group, card in present.cards.items()}
+    return msgpack.encode(Versions(cards, present.shared_version, origins))
 
 
-@command("SHARD|SHARED", arity=2, kind=Kind.READ, flags=_FLAGS, level=4)
+@shard_command("SHARED", 2, Kind.READ)
 def shared(ctx: Context, _args: Args) -> bytes:
     """Return `Shared`."""
     keyspace = ctx.keyspace
@@ -117,10 +178,10 @@ def shared(ctx: Context, _args: Args) -> bytes:
     return msgpack.encode(Shared(version, users, settings))
 
 
-@command("SHARD|SHARE", arity=3, kind=Kind.WRITE, flags=_FLAGS, level=4)
+@shard_command("SHARE", 3)
 def share(ctx: Context, args: Args) -> int:
     """Replace the users and settings by newer ones: SHARD SHARE shared. Return the present version."""
-    present, new = _map(ctx), msgpack.decode(args[2], type=Shared)
+    present, new = map_of(ctx), msgpack.decode(args[2], type=Shared)
     if new.version <= present.shared_version:
         return present.shared_version
     users, settings = ctx.keyspace.users, ctx.keyspace.settings
@@ -133,14 +194,14 @@ def share(ctx: Context, args: Args) -> int:
         settings.change(setting, new.settings.get(setting, default))
     ctx.notify(USERS_CHANGED, "load", b"")
     ctx.notify(SETTINGS_CHANGED, "config-set", b"")
-    _change(ctx, replace(present, shared_version=new.version))
+    change_map(ctx, replace(present, shared_version=new.version))
     return new.version
 
 
-@command("SHARD|PUBLISH", arity=4, kind=Kind.WRITE, flags=_FLAGS, level=4)
+@shard_command("PUBLISH", 4)
 def publish(ctx: Context, args: Args) -> int:
     """Publish messages of another group, each at most once: SHARD PUBLISH group messages. Count them."""
-    present, group = _map(ctx), int(args[2])
+    present, group = map_of(ctx), int(args[2])
     last = present.heard.get(group, (0, 0))
     new = [each for each in msgpack.decode(args[3], type=list[Relayed]) if each.place > last]
     for each in new:
@@ -161,15 +222,18 @@ def note_shared(ctx: Context) -> None:
     """Note that users or settings have changed, so that other groups get them. This is the last step."""
     slots = ctx.keyspace.slots
     if slots is not None:
-        _change(ctx, replace(slots.map, shared_version=slots.map.shared_version + 1))
+        change_map(ctx, replace(slots.map, shared_version=slots.map.shared_version + 1))
 
 
-def _map(ctx: Context) -> ShardMap:
+def map_of(ctx: Context) -> ShardMap:
+    """Return the map of this group."""
     if ctx.keyspace.slots is None:
         raise ReplyError("ERR", "this cluster is not sharded")
     return ctx.keyspace.slots.map
 
 
-def _change(ctx: Context, shard_map: ShardMap) -> None:
+def change_map(ctx: Context, shard_map: ShardMap, *, silently: bool = False) -> None:
+    """Replace the map, as the last step of a command. `silently`: nobody waits for such a change."""
     ctx.keyspace.set_map(shard_map)
-    ctx.notify(MAP_CHANGED, "map", b"")
+    if not silently:
+        ctx.notify(MAP_CHANGED, "map", b"")

@@ -31,6 +31,7 @@ def admit(
     at_exec: bool = False,
     slots: Slots | None = None,
     find: Find | None = None,
+    writes: bool = False,
 ) -> Rejection | None:
     """Return why a command may not run, or None.
 
@@ -41,6 +42,7 @@ def admit(
         at_exec: It was allowed when it was queued.
         slots: None: there are no slots to check.
         find: With `slots`: finds the commands that this one wraps.
+        writes: With `slots`: it runs as a write of a log entry.
     """
     if user is not None:
         denial = user.denial(definition, args)
@@ -48,7 +50,7 @@ def admit(
             return Rejection(refuse(user, denial, at_exec=at_exec), denial)
     if slots is None or find is None:
         return None
-    error = misplaced(slots, definition, args, find)
+    error = misplaced(slots, definition, args, find, writes)
     return None if error is None else Rejection(error, None)
 
 
@@ -62,11 +64,7 @@ def admits_series(
     for place, user in enumerate(users):
         if admit(user, definition, [definition.name, *[column[place] for column in columns]]) is not None:
             return False
-    if slots is not None:
-        for key in columns[0]:
-            if not slots.serves(key):
-                return False
-    return True
+    return slots is None or slots.runs_all(columns[0])
 
 
 def admits_everything(user: User) -> bool:
@@ -75,7 +73,7 @@ def admits_everything(user: User) -> bool:
 
 
 def misplaced_transaction(
-    slots: Slots, commands: Sequence[Args], watched: list[bytes], find: Find
+    slots: Slots, commands: Sequence[Args], watched: list[bytes], find: Find, writes: bool
 ) -> ReplyError | None:
     """Return the reply to EXEC unless its commands share a slot, and this group has that and the watched."""
     keys: list[bytes] = []
@@ -84,6 +82,7 @@ def misplaced_transaction(
         definition = find(args)
         if isinstance(definition, Definition):
             keys += all_keys(definition, args, find)
-    return misplaced_keys(slots, keys) or misplaced_keys(
-        slots, [k for k in watched if not slots.serves(k)][:1]
-    )
+    error = misplaced_keys(slots, keys, writes)
+    for key in watched:
+        error = error or misplaced_keys(slots, [key], False)
+    return error

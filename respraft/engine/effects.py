@@ -61,6 +61,10 @@ FOR_ALL_GROUPS: Final = 1 << 18
 MAP_CHANGED: Final = 1 << 19
 """A group has another map (`keyspace/shard_map.py`)."""
 
+SLOTS_GIVEN: Final = "slots-given"
+SLOTS_TAKEN: Final = "slots-taken"
+"""Events of DATABASE_CHANGED. Their key is a range of slots, such as 0-99."""
+
 PLACE_BITS: Final = 20
 """Bits of a revision for the position of a command in its entry. The log index is above them."""
 
@@ -81,8 +85,10 @@ class Effects:
         """Collect an effect. The caller has checked that it is wanted."""
         self._collected.append(effect)
 
-    def add_expired(self, expired: list[Expired], revision: int) -> None:
-        """Collect events for what was deleted in each database because it had expired."""
+    def add_expired(
+        self, expired: list[Expired], revision: int, counts: Callable[[bytes], bool] | None
+    ) -> None:
+        """Collect events for what has expired in each database, perhaps only for the keys that `counts`."""
         for database, part in enumerate(expired):
             for kind, event, keys in (
                 (EXPIRED_EVENT, "expired", part.keys),
@@ -90,7 +96,7 @@ class Effects:
                 (GENERIC_EVENT, "del", part.emptied),
             ):
                 if self.wanted & kind:
-                    for key in keys:
+                    for key in keys if counts is None else filter(counts, keys):
                         self.add(KeyEffect(kind, event, key, database, revision))
 
     def undo(self) -> None:

@@ -57,7 +57,7 @@ from respraft.engine.outcomes import NeedsLog, Observed, Outcome
 from respraft.engine.resolver import CommandResolver, refusing
 from respraft.engine.revisions import has_revision
 from respraft.engine.scripts.scripting import NeedsLogEntry, Scripting
-from respraft.engine.slot_check import DEPTH_MAX
+from respraft.engine.slot_check import BEHIND_HELD, DEPTH_MAX, HELD, NestedHeld
 from respraft.keyspace.budget import OverBudget
 from respraft.keyspace.keyspace import Keyspace
 from respraft.keyspace.rows import FORGOTTEN
@@ -141,6 +141,7 @@ class Executor:
         keyspace.allow_writes(allowed=False)
         self._keyspace: Final = keyspace
         self._meter: Final = meter
+        self._has_held = False  # A write of this entry waits for a move.
         self._depth = 0  # Wrappers that have called a command, and wait for it.
         self._number_before = 0  # `Keyspace.number` before the client's command.
         self.on_forget: Callable[[], None] | None = None
@@ -174,14 +175,20 @@ class Executor:
 
         Raises:
             ReplyError: A nested command has reached a limit, so the client's command must fail.
+            NestedHeld: A nested command must wait for a move, so the client's command must.
             NeedsWorker: A first try has reached a limit. The client's command is undone.
             CannotUndo: See `on_forget`.
             ExpiryAhead, NeedsLogEntry, Unfinished: A read cannot end in this turn.
         """
         slots = self._keyspace.slots
-        rejection = admit(self.resolver.user, definition, args, caller is _MULTI, slots, self._find)
-        if slots is not None and self.context.database:
-            rejection = _OTHER_DATABASE
+        rejection = admit(
+            self.resolver.user, definition, args, caller is _MULTI, slots, self._find, self.context.is_write
+        )
+        if slots is not None:
+            if self.context.database:
+                rejection = _OTHER_DATABASE
+            elif rejection is not None and rejection.error is HELD and caller is not _CLIENT:
+                raise NestedHeld
         refusal = None
         if caller is _SCRIPT:
             refusal = self.scripting.check_call(definition, args, rejection)
@@ -324,6 +331,10 @@ class Executor:
         """Return the reply for an exception, the same on every node. Raise it if the caller must fail."""
         if caller is not _CLIENT and self.budget.is_exhausted:
             raise error
+        if isinstance(error, NestedHeld):
+            if caller is not _CLIENT:
+                raise error
+            error = HELD
         if isinstance(error, ReplyError):
             reply = error.caught()
         else:
@@ -393,6 +404,9 @@ class Executor:
             return NeedsLog(args)
         if not context.is_write and definition is not self._transaction:
             reply = encode_strings(reply)
+        if reply is HELD:
+            self._has_held |= context.is_write
+            return reply
         observations = self.scripting.observations
         return reply if observations is None else Observed(reply, observations)
 
@@ -411,6 +425,7 @@ class Executor:
         assert len(commands) < 1 << PLACE_BITS, "a revision has room for the position"
         context, keyspace, resolver = self.context, self._keyspace, self.resolver
         context.now_ms = context.log_time_ms = time_ms
+        index, self._has_held = keyspace.revision_index(index), False
         resolver.is_disk_full = full_node(keyspace.shortages, time_ms) is not None
         self.budget.shared.begin_entry(context.compat)
         self.scripting.writes_checksum = 0
@@ -450,7 +465,12 @@ class Executor:
         try:
             while position < end and self.budget.shared.entry_allows_write():
                 context.revision = revision + position
-                position = self._call_next(calls, position, end, _CLIENT, outcomes)
+                definition = calls.definitions[position]
+                if self._has_held and (definition is self._transaction or not definition.flags & INTERNAL):
+                    outcomes.append(BEHIND_HELD)
+                    position += 1
+                else:
+                    position = self._call_next(calls, position, end, _CLIENT, outcomes)
         except NeedsWorker:
             outcomes.append(TooLong())
         finally:
@@ -499,14 +519,16 @@ class Executor:
         due_ms = self._keyspace.next_expiry()
         if due_ms is None or due_ms > time_ms:
             return 0
-        revision = (index + 1 << PLACE_BITS) - 1
+        revision = (self._keyspace.revision_index(index) + 1 << PLACE_BITS) - 1
         self._keyspace.allow_writes(allowed=True)
         try:
             expired = self._keyspace.expire(time_ms, revision, keys_max)
         finally:
             self._keyspace.allow_writes(allowed=False)
         if self.context.effects.wanted:
-            self.context.effects.add_expired(expired, revision)
+            slots = self._keyspace.slots
+            is_given = slots is not None and slots.has_strays  # Their new group tells of such keys.
+            self.context.effects.add_expired(expired, revision, slots.serves if slots and is_given else None)
         count = 0
         for part in expired:
             count += len(part.keys) + len(part.hashes)
@@ -556,7 +578,9 @@ class Executor:
             self.budget.spend(len(args[-1]) // CHECKED_BYTES_PER_STEP, as_steps=True)
         commands, databases, watched = decode_transaction(args)
         if (slots := self._keyspace.slots) is not None:
-            error = misplaced_transaction(slots, commands, [each.key for each in watched], self._find)
+            error = misplaced_transaction(
+                slots, commands, [each.key for each in watched], self._find, context.is_write
+            )
             if error is not None:
                 raise error
         for database, key, revision in watched:

@@ -26,7 +26,7 @@ from respraft.engine.multi import decode_transaction
 from respraft.engine.parsing.arguments import parse_from
 from respraft.engine.slot_check import DEPTH_MAX, all_keys
 from respraft.keyspace.once_replies import OnceReplies
-from respraft.keyspace.slots import slot_of, slot_prefix
+from respraft.keyspace.slots import slot_of
 from respraft.resp.errors import ReplyError
 from respraft.resp.replies import RESP2, RESP3, Encoded, Reply, encode_short
 
@@ -40,9 +40,6 @@ DROPPED_REQUESTS_MAX: Final = 10_000
 """So many requests of a dropped transaction get its error. They are stored on the event loop."""
 
 _NAME: Final = b"RAFT.ONCE"
-
-_OF_SLOT: Final = b"\xff\0"
-"""In front of the slot and the client id in a record's name. No id in UTF-8 begins like this."""
 
 _NEEDS_KEY: Final = (
     "in a sharded cluster, RAFT.ONCE needs a command with a key, and with the right number of arguments. "
@@ -63,23 +60,25 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
     if not 1 <= len(client) <= CLIENT_ID_BYTES_MAX:
         raise ReplyError("ERR", f"client id must have 1 to {CLIENT_ID_BYTES_MAX} bytes")
     keyspace = executor.context.keyspace
-    executed, is_sharded = keyspace.executed, keyspace.slots is not None
-    if is_sharded:
+    executed, slot = keyspace.executed, -1
+    if keyspace.slots is not None:
         find = executor.resolver.for_keys
         keys = all_keys(find(args), args, find)
         if not keys:
             raise ReplyError("ERR", _NEEDS_KEY)
-        client = _OF_SLOT + slot_prefix(slot_of(keys[0])) + client
-    last = executed.last(client)
+        if keyspace.slots.map.has_history and sequence <= executed.last(client):
+            return _first_reply(executed, client, sequence, -1)
+        slot = slot_of(keys[0])
+    last = executed.last(client, slot)
     if sequence <= last:
-        return _first_reply(executed, client, sequence)
-    if sequence > last + 1 and not is_sharded:
+        return _first_reply(executed, client, sequence, slot)
+    if sequence > last + 1 and slot < 0:
         raise ReplyError("GAP", f"sequence {last + 1} of this client id comes first. Nothing was executed")
     try:
         reply = run()
     except ReplyError as limit:
         reply = limit.caught()
-    executed.add(client, sequence, _stored(reply), revision)
+    executed.add(client, sequence, _stored(reply), revision, slot)
     return reply
 
 
@@ -100,7 +99,7 @@ def record_dropped(executor: Executor, index: int, command: Args, error: ReplyEr
             left -= len(requests)
             if left < 0:
                 break
-            reply = _fail(executor, requests, index << PLACE_BITS, error)
+            reply = _fail(executor, requests, keyspace.revision_index(index) << PLACE_BITS, error)
     finally:
         keyspace.allow_writes(allowed=False)
         keyspace.journal.clear()
@@ -129,7 +128,7 @@ def _requests_in(executor: Executor, command: Args) -> list[Args]:
         if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
             break
         definition = resolver.definition(args)
-        if not definition.name or admit(user, definition, args, False, slots, resolver.for_keys):
+        if not definition.name or admit(user, definition, args, False, slots, resolver.for_keys, True):
             break
         if args[0].upper() == _NAME:
             requests.append(args)
@@ -149,8 +148,8 @@ def _fail(executor: Executor, requests: Sequence[Args], revision: int, error: Re
         return refusal.caught()
 
 
-def _first_reply(executed: OnceReplies, client: bytes, sequence: int) -> Encoded:
-    stored = executed.reply(client, sequence)
+def _first_reply(executed: OnceReplies, client: bytes, sequence: int, slot: int) -> Encoded:
+    stored = executed.reply(client, sequence, slot)
     if stored is None:
         text = "this request was executed once, earlier. Its reply is not kept any more"
         raise ReplyError("EXECUTED", text)

@@ -1,6 +1,9 @@
 """Whether the keys of a command belong to this group of a sharded cluster. `access.py` asks here.
 
 The errors are those of Redis Cluster. They come from the replicated state, so all nodes give the same ones.
+
+While a slot moves, its commands are *held*: they get `Held` as their reply, and their connection sends them
+again. All later writes of that log entry get it too, so that a client's commands keep their order.
 """
 
 from collections.abc import Callable
@@ -11,7 +14,7 @@ from respraft.engine.disk_full import NO_ROOM
 from respraft.engine.parsing.arguments import parse_database
 from respraft.engine.parsing.numbers import parse_int32
 from respraft.keyspace.slots import Slots, slot_of
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import Held, ReplyError
 
 Find: TypeAlias = Callable[[Args], Definition | ReplyError]
 """Returns the definition of a call. If its number of arguments is wrong, that has no keys."""
@@ -21,6 +24,16 @@ DEPTH_MAX: Final = 8
 
 MOVED: Final = "MOVED"
 CROSSSLOT: Final = "CROSSSLOT"
+
+_READS_ALL: Final = frozenset([b"DBSIZE", b"KEYS", b"RANDOMKEY", b"SCAN"])
+_DELETES_ALL: Final = frozenset([b"FLUSHALL", b"FLUSHDB"])
+
+HELD: Final = Held(is_behind=False)
+BEHIND_HELD: Final = Held(is_behind=True)
+
+
+class NestedHeld(Exception):
+    """A nested command is held. Its callers cannot catch this, and the client's command is undone."""
 
 
 def with_wrapped(definition: Definition, args: Args, find: Find) -> list[tuple[Definition, Args]]:
@@ -46,22 +59,28 @@ def all_keys(definition: Definition, args: Args, find: Find) -> list[bytes]:
     return [key for each, call in with_wrapped(definition, args, find) for key in keys_of(each, call)]
 
 
-def misplaced(slots: Slots, definition: Definition, args: Args, find: Find) -> ReplyError | None:
-    """Return MOVED or CROSSSLOT if a command may not run in this group."""
+def misplaced(
+    slots: Slots, definition: Definition, args: Args, find: Find, writes: bool
+) -> ReplyError | None:
+    """Return MOVED, CROSSSLOT or HELD if a command may not run in this group now."""
     if definition.keys is FIRST and definition.more_keys is None and not definition.flags & WRAPS:
-        return _moved(slots, slot_of(args[1]))
-    return misplaced_keys(slots, all_keys(definition, args, find))
+        return _moved(slots, slot_of(args[1]), writes)
+    if slots.has_strays or slots.is_frozen:
+        name = definition.name
+        if name in _DELETES_ALL or (slots.has_strays and name in _READS_ALL):
+            return HELD
+    return misplaced_keys(slots, all_keys(definition, args, find), writes)
 
 
-def misplaced_keys(slots: Slots, keys: list[bytes]) -> ReplyError | None:
-    """Return MOVED or CROSSSLOT unless all keys are in one slot of this group."""
+def misplaced_keys(slots: Slots, keys: list[bytes], writes: bool) -> ReplyError | None:
+    """Do the same for some keys, which must share a slot."""
     if not keys:
         return None
     slot = slot_of(keys[0])
     for place in range(1, len(keys)):
         if slot_of(keys[place]) != slot:
             return ReplyError(CROSSSLOT, "Keys in request don't hash to the same slot")
-    return _moved(slots, slot)
+    return _moved(slots, slot, writes)
 
 
 def not_in_cluster(command: str) -> ReplyError:
@@ -76,7 +95,9 @@ def selected_database(arg: bytes, slots: Slots | None) -> int:
     return parse_database(arg)
 
 
-def _moved(slots: Slots, slot: int) -> ReplyError | None:
+def _moved(slots: Slots, slot: int, writes: bool) -> ReplyError | None:
+    if slots.first_held <= slot <= slots.last_held and (writes or slots.holds_reads):
+        return HELD
     if slots.owners[slot] == slots.group:
         return None
     host, _, port = slots.address_of(slot).rpartition(":")

@@ -10,6 +10,7 @@ Keys are those of clients here; `record.py` builds the store keys.
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Final
 
 from respraft.keyspace.budget import RowBudget
@@ -281,6 +282,14 @@ class Database:
             if record is None or reference_of(record) != reference:
                 self.drop(reference)
 
+    def put_silently(self, key: bytes, record: bytes | None, old: bytes | None) -> None:
+        """Do what `put` does for a key that only changes its group, so that no client is told."""
+        on_put, self.on_put = self.on_put, None
+        try:
+            self.put(key, record, old)
+        finally:
+            self.on_put = on_put
+
     def set_strings(
         self, keys: list[bytes], values: list[bytes], expiries: list[int] | None, revisions: Sequence[int]
     ) -> None:
@@ -477,8 +486,16 @@ class Database:
         self._begin_index_at(None)
 
     def open_slot_index(self) -> None:
-        """Keep the slot index from now on. It must have the keys that there are."""
+        """Keep the slot index from now on. `extend_slot_index` adds the keys from before its first time."""
         self.slot_index = self._rows(SLOT_INDEX)
+
+    def extend_slot_index(self, start: bytes, count: int) -> bytes | None:
+        """Add so many records from a placed key on. Return the next such key, or None at the end."""
+        assert self.slot_index is not None, "the caller has opened it"
+        keys = list(islice(self.records.keys(start, held=False), count + 1))
+        for key in keys[:count]:
+            self.slot_index.put(by_slot(without_place(key)), b"")
+        return keys[count] if len(keys) > count else None
 
     def maps(self) -> list[Rows]:
         """Return all open maps."""

@@ -6,7 +6,8 @@ They are stored in the second map of the hash's collection:
               "s" ...                                   the rank index of the next rows (`ranks.py`)
               "x" | expire time (8) | place | field     the fields in the order in which they expire
 
-Fields are passed with their place in front.
+Fields are passed with their place in front. A hash that comes from another group keeps its rows as they are:
+its head says how much later all times are.
 """
 
 import struct
@@ -18,7 +19,7 @@ from respraft.keyspace.record import NEVER, NO_EXPIRE_TIME, PLACE_BYTES
 from respraft.keyspace.rows import Rows
 
 HEAD_BYTES: Final = 24
-"""Length of `FieldExpiry.head`."""
+"""Length of `FieldExpiry.head`, without a shift."""
 
 _BY_FIELD: Final = b"d"
 _RANKS: Final = b"s"
@@ -29,7 +30,7 @@ _long: Final = struct.Struct(">Q").pack
 
 
 class FieldExpiry:
-    __slots__ = ("_ranks", "_rows", "count", "first", "last")
+    __slots__ = ("_ranks", "_rows", "_shift_ms", "count", "first", "last")
 
     def __init__(self, rows: Rows, head: bytes = b"") -> None:
         """Open the expire times.
@@ -44,17 +45,18 @@ class FieldExpiry:
         """Number of fields with a TTL."""
         self.first = self.last = NEVER
         """The earliest and the latest expire time."""
+        self._shift_ms = int.from_bytes(head[HEAD_BYTES:], "big", signed=True)
         if head:
-            self.count, self.first, self.last = _head.unpack(head)
+            self.count, self.first, self.last = _head.unpack_from(head)
 
     def head(self) -> bytes:
         """Return what the record must keep about the expire times."""
-        return _head.pack(self.count, self.first, self.last)
+        return _encode_head(self.count, self.first, self.last, self._shift_ms)
 
     def get(self, field: bytes) -> int:
         """Return the expire time of a field, or NO_EXPIRE_TIME."""
         expire_at = self._rows.get(_BY_FIELD + field) if self.count else None
-        return NO_EXPIRE_TIME if expire_at is None else int.from_bytes(expire_at, "big")
+        return NO_EXPIRE_TIME if expire_at is None else self._time(expire_at)
 
     def set(self, field: bytes, expire_at: int) -> None:
         """Set the expire time of a field; NO_EXPIRE_TIME removes it."""
@@ -62,17 +64,17 @@ class FieldExpiry:
         if old == expire_at:
             return
         if expire_at:
-            self._rows.put(_BY_FIELD + field, _long(expire_at), new=not old)
-            self._add(expire_at, _BY_TIME + _long(expire_at) + field)
+            self._rows.put(_BY_FIELD + field, self._stored(expire_at), new=not old)
+            self._add(expire_at, _BY_TIME + self._stored(expire_at) + field)
         else:
             self._rows.delete(_BY_FIELD + field)
         if old:
-            self._remove(old, _BY_TIME + _long(old) + field)
+            self._remove(old, _BY_TIME + self._stored(old) + field)
 
     def by_field(self) -> dict[bytes, int]:
         """Return all expire times. These fields have no place in front."""
-        keys = self._rows.keys(_BY_TIME + _long(self.first), _BY_TIME + _long(self.last + 1))
-        return {key[9 + PLACE_BYTES :]: int.from_bytes(key[1:9], "big") for key in keys}
+        keys = self._rows.keys(_BY_TIME + self._stored(self.first), _BY_TIME + self._stored(self.last + 1))
+        return {key[9 + PLACE_BYTES :]: self._time(key[1:9]) for key in keys}
 
     def due(self, time_ms: int) -> int:
         """Return how many fields expire at or before a time."""
@@ -80,13 +82,13 @@ class FieldExpiry:
             return 0
         if self.last <= time_ms:
             return self.count
-        return self._ranks.rank(_BY_TIME + _long(time_ms + 1))
+        return self._ranks.rank(_BY_TIME + self._stored(time_ms + 1))
 
     def due_fields(self, time_ms: int, most: int) -> list[bytes]:
         """Return fields that expire at or before a time, the earliest first."""
         if self.first > time_ms:
             return []
-        keys = self._rows.keys(_BY_TIME + _long(self.first), _BY_TIME + _long(time_ms + 1))
+        keys = self._rows.keys(_BY_TIME + self._stored(self.first), _BY_TIME + self._stored(time_ms + 1))
         return [key[9:] for key in islice(keys, most)]
 
     def _add(self, expire_at: int, key: bytes) -> None:
@@ -113,4 +115,22 @@ class FieldExpiry:
             self.last = self._expiry_at(self.count - 1)
 
     def _expiry_at(self, position: int) -> int:
-        return int.from_bytes(self._ranks.key_at(position)[1:9], "big")
+        return self._time(self._ranks.key_at(position)[1:9])
+
+    def _stored(self, time_ms: int) -> bytes:
+        return _long(min(max(time_ms - self._shift_ms, 0), NEVER))
+
+    def _time(self, stored: bytes) -> int:
+        return int.from_bytes(stored, "big") + self._shift_ms
+
+
+def shifted_head(head: bytes, by_ms: int) -> bytes:
+    """Return the head of a hash with TTLs, all of which end so much later."""
+    count, first, last = _head.unpack_from(head)
+    shift_ms = int.from_bytes(head[HEAD_BYTES:], "big", signed=True)
+    return _encode_head(count, first + by_ms, last + by_ms, shift_ms + by_ms)
+
+
+def _encode_head(count: int, first: int, last: int, shift_ms: int) -> bytes:
+    head = _head.pack(count, first, last)
+    return head + shift_ms.to_bytes(8, "big", signed=True) if shift_ms else head

@@ -25,7 +25,7 @@ from respraft.keyspace import packed_pairs
 from respraft.keyspace.byte_strings import BYTE
 from respraft.keyspace.collection import Value
 from respraft.keyspace.database import Database
-from respraft.keyspace.hash_expiry import FieldExpiry
+from respraft.keyspace.hash_expiry import FieldExpiry, shifted_head
 from respraft.keyspace.member_rows import AT_ONCE_BYTES_MAX, HEAD_BYTES, LISTPACK_MAX, MemberRows
 from respraft.keyspace.packed_pairs import ABSENT, EMPTY, PAIR_BYTES
 from respraft.keyspace.ranks import are_many
@@ -42,6 +42,7 @@ from respraft.keyspace.record import (
     placed,
     refer,
 )
+from respraft.keyspace.unix_time import shifted
 
 PACKED_FIELDS_MAX: Final = 128
 """A hash with more fields has rows."""
@@ -519,3 +520,19 @@ def remove_expired_fields(database: Database, key: bytes, time_ms: int, revision
         reference = refer(ELEMENTS, fields.collection) if fields.collection else b""
         database.put(key, encode_record(HASH, record.expire_at, revision, fields.value, reference), stored)
     return removed
+
+
+def shifted_value(value: bytes, by_ms: int, *, is_large: bool) -> bytes:
+    """Return the value of a hash's record, with TTLs of its fields that end so much later."""
+    if not value[0] & PARTS_EXPIRE:
+        return value
+    flags, first, end = _times.unpack_from(value)
+    content = value[_TIMES_END:]
+    if is_large:
+        content = content[:HEAD_BYTES] + shifted_head(content[HEAD_BYTES:], by_ms)
+    else:
+        flat = packed_pairs.flat(content)
+        times = [_long(shifted(int.from_bytes(each[:_EXPIRY_BYTES], "big"), by_ms)) for each in flat[1::2]]
+        pairs = zip(flat[::2], times, flat[1::2], strict=True)
+        content = packed_pairs.pack([(field, time + each[_EXPIRY_BYTES:]) for field, time, each in pairs])
+    return _times.pack(flags, shifted(first, by_ms), shifted(end, by_ms)) + content

@@ -32,6 +32,7 @@ from respraft.keyspace.record import (
     META,
     NEVER,
     ORDERS,
+    PIECES,
     PLACES,
     SCRIPTS,
     SHORTAGES,
@@ -162,7 +163,7 @@ class Keyspace:
                 self.removals,
                 self.imports,
             )
-            for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES)
+            for number in (*range(DATABASES), EXECUTED_REQUESTS, SCRIPTS, LIBRARIES, USERS, SHORTAGES, PIECES)
         ]
         order = self.meta(META_DATABASES) or bytes(range(DATABASES))
         self.databases = [self._by_number[number] for number in order]
@@ -182,6 +183,8 @@ class Keyspace:
         """Access rules, by the name of the user."""
         self.shortages = SystemTable(self._by_number[SHORTAGES])
         """Nodes whose disk is nearly full, by their id."""
+        self.pieces = SystemTable(self._by_number[PIECES])
+        """Of the slots that this group is getting, by their position (`pieces.py`)."""
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
@@ -238,11 +241,15 @@ class Keyspace:
             self.swap_revisions[first] = self.swap_revisions[second] = revision
 
     def set_map(self, shard_map: ShardMap) -> None:
-        """Replace the map. The first one needs a keyspace without keys. This cannot be undone."""
+        """Replace the map. This cannot be undone."""
         self._tally.check_writable()
         if self.slots is None:
             self.databases[0].open_slot_index()
         self.slots = Slots(shard_map, self.slots)
+
+    def revision_index(self, index: int) -> int:
+        """Return what the revisions of a log entry have in place of its index. Moves of slots raise it."""
+        return index if self.slots is None else self.slots.revision_index(index)
 
     def commit(self, meta: Mapping[bytes, bytes]) -> None:
         """End a run. `meta` belongs to it: values that `meta()` returns from now on."""
@@ -300,6 +307,8 @@ class Keyspace:
 
     def next_expiry(self) -> int | None:
         """Return a lower bound of the times at which `expire` has something to do."""
+        if self.slots is not None and self.slots.is_frozen:
+            return None
         leases = self.imports.leases
         if leases:
             return min([*leases.values(), *[database.next_expiry() for database in self.databases]])

@@ -44,6 +44,7 @@ SCRIPTS: Final = DATABASES + 1
 LIBRARIES: Final = DATABASES + 2
 USERS: Final = DATABASES + 3
 SHORTAGES: Final = DATABASES + 4
+PIECES: Final = DATABASES + 5
 """Numbers of other such databases (`system_tables.py`)."""
 
 STRING: Final = 1

@@ -1,11 +1,16 @@
 """The map of a sharded cluster, as one of its Raft groups has it in its replicated state.
 
-`commands/shards.py` changes it, and `server/cluster/directory.py` brings the changes to the other groups.
+`commands/shards.py` and `commands/moves.py` change it, and `server/cluster/directory.py` brings the changes
+to the other groups.
 """
 
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable
+from enum import Enum
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from respraft.config import ConfigError, parse_address
 from respraft.config.schema import GROUPS_MAX
@@ -14,6 +19,9 @@ SLOTS: Final = 16_384
 
 FIRST_GROUP: Final = 1
 """It orders the changes of users and settings."""
+
+VERSIONS_A_LIFE: Final = 1 << 32
+"""A group that takes the place of another one begins with versions and epochs that are so much higher."""
 
 
 class GroupNode(msgspec.Struct, frozen=True):
@@ -36,6 +44,7 @@ class Card(msgspec.Struct, frozen=True):
     nodes: tuple[GroupNode, ...]
     version: int = 0
     """Rises with each change in the group's own log. Other groups keep the highest."""
+    is_removed: bool = False
 
     def leader_first(self) -> list[GroupNode]:
         """Return the nodes in the order in which to try them."""
@@ -48,6 +57,65 @@ class SlotRange(msgspec.Struct, frozen=True, order=True):
     first: int
     last: int
     group: int
+    epoch: int = 0
+    """Rises with each move of these slots. Of two claims, the higher one is newer."""
+
+
+class Phase(Enum):
+    """How far a group is in a move. The last two are those of the target."""
+
+    FROZEN = "frozen"
+    CANCELLED = "cancelled"
+    GIVEN = "given"
+    PURGING = "purging"
+    STAGED = "staged"
+    UNPACKING = "unpacking"
+
+
+class Move(msgspec.Struct, frozen=True):
+    """A range of slots on its way."""
+
+    phase: Phase
+    first: int
+    last: int
+    number: int = 0
+    """The revision of FREEZE in the source."""
+    source: int = 0
+    target: int = 0
+    origins: tuple[int, int] = (0, 0)
+    """Of source and target. So a restored group has no part in the moves of the old one."""
+    epoch: int = 0
+    began_ms: int = 0
+    """Unix time."""
+    pieces: int = 0
+    checksum: int = 0
+    revision: int = 0
+    """Of GIVE."""
+    time_ms: int = 0
+    """The log's time of GIVE. While the target unpacks: that of TAKE, less that of GIVE."""
+    unpacked: int = 0
+    reference: bytes = b""
+    """Of the large value whose record is not unpacked yet."""
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """The slots that a group is to give away."""
+
+    ranges: tuple[SlotRange, ...] = ()
+    """Each with its target."""
+    pause_ms: int = 0
+    """A slot whose writes would wait longer is left out. 0: none is."""
+    skipped: tuple[int, ...] = ()
+    obstacle: str = ""
+    """Why it does not advance."""
+    paused_ms: int = 0
+    """No move begins before this time of the log."""
+
+    def without(self, first: int, last: int) -> "Plan":
+        """Return the plan without a range."""
+        return replace(
+            self, ranges=tuple(part for each in self.ranges for part in _outside(each, first, last))
+        )
 
 
 class ShardMap(msgspec.Struct, frozen=True):
@@ -67,10 +135,46 @@ class ShardMap(msgspec.Struct, frozen=True):
     """The groups from which its leader gets no answer."""
     heard: dict[int, tuple[int, int]] = {}
     """The last message of PUBLISH from each other group: its revision there, and its number in that."""
+    move: Move | None = None
+    plan: Plan = Plan()
+    ended: dict[int, int] = {}
+    """By the origin of a source: the number of its last move that has a verdict here."""
+    bases: tuple[tuple[int, int], ...] = ()
+    """What revisions add to the log index, each with the index from which it counts."""
+    unindexed: bytes | None = None
+    """After `shard enable`: the slot index lacks records from this placed key on."""
+    has_history: bool = False
+    """It has the records of RAFT.ONCE from before `shard enable`."""
+
+    def groups(self) -> list[int]:
+        """Return the groups that were not removed."""
+        return [group for group, card in self.cards.items() if not card.is_removed]
 
     def ranges_of(self, group: int) -> list[SlotRange]:
-        """Return the slots of a group."""
-        return [each for each in self.ranges if each.group == group]
+        """Return the slots of a group, in as few ranges as possible."""
+        return merged(
+            [SlotRange(each.first, each.last, group) for each in self.ranges if each.group == group]
+        )
+
+    def overlapping(self, first: int, last: int) -> tuple[SlotRange, ...]:
+        """Return the ranges that have some of these slots."""
+        return self.ranges[self._places(first, last)]
+
+    def owns(self, first: int, last: int) -> bool:
+        """Tell whether these slots are all in the own group."""
+        found = self.overlapping(first, last)
+        return 0 <= first <= last < SLOTS and all(each.group == self.group for each in found)
+
+    def assigned(self, new: SlotRange) -> "ShardMap":
+        """Return the map with another owner of some slots."""
+        places = self._places(new.first - 1, new.last + 1)
+        rest = [part for each in self.ranges[places] for part in _outside(each, new.first, new.last)]
+        ranges = (*self.ranges[: places.start], *merged(sorted([*rest, new])), *self.ranges[places.stop :])
+        return replace(self, ranges=ranges)
+
+    def _places(self, first: int, last: int) -> slice:
+        start = bisect_left(self.ranges, first, key=lambda each: each.last)
+        return slice(start, bisect_right(self.ranges, last, key=lambda each: each.first))
 
     def count_slots(self, group: int) -> int:
         """Return how many slots a group has."""
@@ -99,7 +203,7 @@ class ShardMap(msgspec.Struct, frozen=True):
             if each.first != following:
                 whose = "two ranges" if each.first < following else "no group"
                 return f"slot {min(each.first, following)} is in {whose}"
-            if each.group not in self.cards:
+            if each.group not in self.groups():
                 return f"there is no group {each.group}"
             following = each.last + 1
         if following != SLOTS:
@@ -117,3 +221,23 @@ class ShardMap(msgspec.Struct, frozen=True):
             except ConfigError as error:
                 return f"group {group} has a wrong address: {error}"
         return ""
+
+
+def merged(ranges: Iterable[SlotRange]) -> list[SlotRange]:
+    """Join those neighbours among sorted ranges that have the same group and epoch."""
+    found: list[SlotRange] = []
+    for each in ranges:
+        if found and (found[-1].last + 1, found[-1].group, found[-1].epoch) == (
+            each.first,
+            each.group,
+            each.epoch,
+        ):
+            found[-1] = replace(found[-1], last=each.last)
+        else:
+            found.append(each)
+    return found
+
+
+def _outside(whole: SlotRange, first: int, last: int) -> list[SlotRange]:
+    parts = replace(whole, last=min(whole.last, first - 1)), replace(whole, first=max(whole.first, last + 1))
+    return [part for part in parts if part.first <= part.last]

@@ -5,7 +5,7 @@ from typing import Final
 
 from msgspec import msgpack
 
-from respraft.keyspace.shard_map import SLOTS, ShardMap
+from respraft.keyspace.shard_map import SLOTS, Phase, ShardMap
 
 META_SLOTS: Final = b"keyspace/slots"
 
@@ -33,6 +33,16 @@ def by_slot(key: bytes) -> bytes:
     return slot_prefix(slot_of(key)) + key
 
 
+def slot_at(row: bytes) -> int:
+    """Return the slot in front of a row."""
+    return row[0] << 8 | row[1]
+
+
+def without_slot(row: bytes) -> bytes:
+    """Return the key that `by_slot` got."""
+    return row[2:]
+
+
 class Slots:
     """The map of a group, ready for look-ups. A change replaces the object."""
 
@@ -46,10 +56,36 @@ class Slots:
             owners = b"".join([bytes((r.group,)) * (r.last + 1 - r.first) for r in shard_map.ranges])
         self.owners: Final[bytes] = owners
         """The group of each slot."""
+        move = shard_map.move
+        phase = None if move is None else move.phase
+        self.holds_reads: Final[bool] = phase in (Phase.STAGED, Phase.UNPACKING)
+        is_held = self.holds_reads or phase is Phase.FROZEN
+        self.first_held: Final[int] = move.first if move is not None and is_held else SLOTS
+        self.last_held: Final[int] = move.last if move is not None and is_held else -1
+        """Writes to these slots wait, and reads too if `holds_reads`."""
+        self.is_frozen: Final[bool] = phase is Phase.FROZEN
+        """No key may change by expiry, or with its whole database."""
+        self.has_strays: Final[bool] = phase in (Phase.GIVEN, Phase.PURGING, Phase.UNPACKING)
+        """The database has keys of slots that the group does not serve."""
 
     def serves(self, key: bytes) -> bool:
         """Tell whether a key belongs to this group."""
         return self.owners[slot_of(key)] == self.group
+
+    def runs_all(self, keys: list[bytes]) -> bool:
+        """Tell whether any command on each of these keys may run now."""
+        for key in keys:
+            slot = slot_of(key)
+            if self.owners[slot] != self.group or self.first_held <= slot <= self.last_held:
+                return False
+        return True
+
+    def revision_index(self, index: int) -> int:
+        """Return what the revisions of a log entry have in place of its index."""
+        for start, base in reversed(self.map.bases):
+            if start <= index:
+                return index + base
+        return index
 
     def address_of(self, slot: int) -> str:
         """Return where the clients of a slot should go."""

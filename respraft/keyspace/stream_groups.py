@@ -22,8 +22,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from respraft.keyspace.rows import RANGE_ROWS_MIN, Rows, end_of
-from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, time_at
-from respraft.keyspace.unix_time import UnixTime
+from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, shifted_end, time_at
+from respraft.keyspace.unix_time import UnixTime, shifted
 
 NOBODY: Final = 0
 """The consumer of a released entry. Its time of delivery is 0."""
@@ -454,3 +454,25 @@ def all_groups(rows: Rows) -> list[Group]:
     """Return all groups in the order of their names."""
     found = list(rows.items(_GROUPS, end_of(_GROUPS)))
     return [Group(rows, key[len(_GROUPS) :], stored) for key, stored in found]
+
+
+def shifted_row(key: bytes, stored: bytes, by_ms: int) -> tuple[bytes, bytes]:
+    """Return a row of a stream with times that are so much later, if it is one of a group."""
+    kind = key[:1]
+    if kind in (_RELEASED, _BY_TIME):
+        return shifted_end(key, by_ms), stored
+    if kind == _CONSUMERS:
+        consumer = _decode_consumer(0, stored)
+        consumer.seen_ms, consumer.active_ms = (
+            shifted(consumer.seen_ms, by_ms),
+            shifted(consumer.active_ms, by_ms),
+        )
+        return key, _encode_consumer(consumer)
+    if kind == _PENDING:
+        each = _decode_pending(b"", stored)
+        place = shifted_end(each.place, by_ms) if each.place else b""
+        return key, _pending.pack(each.consumer, shifted(each.delivered_ms, by_ms), each.deliveries) + place
+    if kind == _GROUPS and len(stored) > _group.size:  # It ends with the first places of its two queues.
+        front = shifted_end(stored[: -len(NO_PLACE)], by_ms)
+        return key, front + shifted_end(stored[-len(NO_PLACE) :], by_ms)
+    return key, stored

@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from respraft.keyspace.rows import Rows, end_of
-from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, time_at
+from respraft.keyspace.stream_queues import NO_PLACE, Queue, make_place, shifted_end, time_at
 
 DEFAULT_DURATION_S: Final = 100
 DEFAULT_SIZE_MAX: Final = 100
@@ -191,3 +191,10 @@ def _pair(producer: bytes, iid: bytes) -> bytes:
 def _split(pair: bytes) -> tuple[bytes, bytes]:
     end = _length.size + _length.unpack_from(pair)[0]
     return pair[_length.size : end], pair[end:]
+
+
+def shifted_row(key: bytes, stored: bytes, by_ms: int) -> tuple[bytes, bytes]:
+    """Return a row of a stream with times that are so much later, if it is one of the producers."""
+    if key[:2] in (_BY_TIME, _BY_PRODUCER):
+        return shifted_end(key, by_ms), stored
+    return key, shifted_end(stored, by_ms) if key[:1] == _ALL else stored

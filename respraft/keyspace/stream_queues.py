@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from respraft.keyspace.rows import Rows, end_of
+from respraft.keyspace.unix_time import shifted
 
 NO_PLACE: Final = b"\xff" * 16
 """The first place of an empty queue."""
@@ -26,6 +27,13 @@ def make_place(time_ms: int, serial: int) -> bytes:
 def time_at(place: bytes) -> int:
     """Return the time of a place."""
     return int.from_bytes(place[:8], "big")
+
+
+def shifted_end(stored: bytes, by_ms: int) -> bytes:
+    """Return a key or a value that ends with a place, with a time that is so much later."""
+    start = len(stored) - _place.size
+    time_ms, serial = _place.unpack_from(stored, start)
+    return stored[:start] + _place.pack(shifted(time_ms, by_ms), serial)
 
 
 class Queue:

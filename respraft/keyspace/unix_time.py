@@ -25,13 +25,13 @@ class UnixTime:
 
     def to_log(self, unix_ms: int) -> int:
         """Return the log's time at a Unix time."""
-        return _shifted(unix_ms, -self.offset_ms)
+        return shifted(unix_ms, -self.offset_ms)
 
     def from_log(self, time_ms: int) -> int:
         """Return the Unix time at a time of the log."""
-        return _shifted(time_ms, self.offset_ms)
+        return shifted(time_ms, self.offset_ms)
 
 
-def _shifted(time_ms: int, by_ms: int) -> int:
-    """A time stays positive and within 63 bits. Other numbers stay as they are: they may mean "no time"."""
+def shifted(time_ms: int, by_ms: int) -> int:
+    """Add to a time. It stays positive and within 63 bits. Other numbers stay: they may mean "no time"."""
     return min(max(time_ms + by_ms, 1), _LATEST) if 0 < time_ms < _LATEST else time_ms

@@ -187,7 +187,9 @@ class Collector:
         if slots is None or directory is None:
             return
         self._raise(metrics.SHARD_DROPPED_MESSAGES, directory.dropped)
-        for number in slots.map.cards:
+        for gauge in (metrics.SHARD_OWN, metrics.SHARD_SLOTS, metrics.SHARD_READY_NODES):
+            gauge.clear()
+        for number in slots.map.groups():
             metrics.SHARD_OWN.labels(str(number)).set(number == slots.group)
             metrics.SHARD_SLOTS.labels(str(number)).set(slots.map.count_slots(number))
             metrics.SHARD_READY_NODES.labels(str(number)).set(slots.map.count_ready(number))

@@ -265,6 +265,7 @@ def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[Group
             len(card.nodes),
         )
         for group, card in known.cards.items()
+        if not card.is_removed
     ]
 
 

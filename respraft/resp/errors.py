@@ -8,7 +8,7 @@ Each function returns a new object. If an exception were raised several times, i
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 QUOTED_ARGUMENTS_BYTES_MAX: Final = 128
 """Redis shows this much of an unknown command's name, and of its arguments."""
@@ -40,11 +40,23 @@ class ReplyError(Exception):
             return NotImplemented
         return self.code == other.code and self.text == other.text
 
-    def __reduce__(self) -> tuple[type["ReplyError"], tuple[str, str]]:
+    def __reduce__(self) -> tuple[Any, ...]:
         return ReplyError, (self.code, self.text)
 
     def __hash__(self) -> int:
         return hash((self.code, self.text))
+
+
+class Held(ReplyError):
+    """The command was not executed, because a slot is being moved. No script can return this class."""
+
+    def __init__(self, is_behind: bool) -> None:
+        """`is_behind`: only because it follows such a command in its log entry."""
+        super().__init__("TRYAGAIN", "a slot is being moved to another group. The command was not executed")
+        self.is_behind: Final = is_behind
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Held, (self.is_behind,)
 
 
 # Errors of respraft itself. Their codes tell whether a write may have been executed.

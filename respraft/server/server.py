@@ -34,6 +34,7 @@ from respraft.server.clients.blocked_client import Request
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
 from respraft.server.clients.cache_guard import CacheGuard
+from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.pause import Pause
 from respraft.server.clients.tracking import TrackingTable
@@ -44,7 +45,7 @@ from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
-from respraft.server.cluster.groups import Groups
+from respraft.server.cluster.groups import REPLACED, Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.sentinel_ports import SentinelPorts
@@ -110,7 +111,7 @@ class Server:
         self.effects = node.effects = EffectQueue(
             want=node.machine.want_effects,
             call_soon=loop.call_soon,
-            inherited_index=lambda: self.replica.inherited_index,
+            inherited_index=lambda: self._revision_index(self.replica.inherited_index + 1) - 1,
         )
         self.output_limits = OutputLimits(
             lambda: self.config.client, time_s=time.monotonic, warn=self.limited_log.warn
@@ -155,7 +156,7 @@ class Server:
         )
         self.change_feed = ChangeFeed(
             self.effects,
-            applied_index=self._applied_index,
+            applied_index=self._applied_in_revisions,
             revisions_max=lambda: self.settings().get(SETTING, 0),
             call_later=self._loop.call_later,
         )
@@ -182,6 +183,7 @@ class Server:
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, self._long_commands)
         self.stats.meter.running_function = self.busy.running_function
         self.blocked = BlockedClients(self, self.effects, self._loop, self.stats.meter, self.table.lookup)
+        self.held = HeldClients(self._loop, self.effects)
         self.waiting = WaitingClients(
             cut_off_ms=lambda: self.replica.readiness.cut_off_ms,
             is_stalled=lambda: self.replica.health.refuses_reads,
@@ -189,7 +191,7 @@ class Server:
         self.watches = WatchedKeys(
             self.effects,
             holders_of=lambda key: self.ready_keys().holders_of(key),
-            applied_index=self._applied_index,
+            applied_index=self._applied_in_revisions,
             log_checks_absence=lambda: self.replica.compat.exact_revisions,
         )
         self.tracking = TrackingTable(
@@ -198,6 +200,7 @@ class Server:
             self.clients.by_id.get,
             subscribes=self.subscriptions.has,
             long_readers=self._long_readers,
+            revision_index=self._revision_index,
         )
         self.tracking.limit(self.config.client.tracking_keys_max)
         self._cache_guard = CacheGuard(self.tracking, self._driver.submit)
@@ -228,7 +231,7 @@ class Server:
             self.replica_waits,
             slots=lambda: self.slots,
             status=self.stats.raft_status,
-            when_sharded=self.clients.close_waiting,  # Their keys may be in other groups now.
+            when_changed=self._slots_changed,
         )
         self.kills = Kills(self._loop, self.fanout, OfNode(node))
         self._commit_hints = CommitHints(
@@ -347,6 +350,8 @@ class Server:
             self.config.client.max_stale_ms and self.replica.follows_since(group.client.created_ms)
         ):
             group.stale = False
+        if self.slots is not None and group.count and self.groups.is_replaced():
+            return Refusal.NO_CLUSTER
         refusal = self._driver.submit(group)
         if refusal is None:
             self.blocked.queues.submitted(group)
@@ -363,6 +368,11 @@ class Server:
 
     def refusal_error(self, refusal: Refusal) -> ReplyError:
         """Return the error reply for refused commands, and note the refusal for the status."""
+        if self.slots is not None:
+            if refusal is Refusal.NO_CLUSTER and self.groups.is_replaced():
+                return ReplyError("CLUSTERDOWN", REPLACED)
+            if refusal is Refusal.REPLY_LOST:  # That reply may have been MOVED.
+                refusal = Refusal.OUTCOME_UNKNOWN
         self.stats.refusal.note(refusal)
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
             return diverged()
@@ -413,6 +423,21 @@ class Server:
 
     def _applied_index(self) -> int:
         return self.replica.applied_index
+
+    def _revision_index(self, index: int) -> int:
+        slots = self.slots
+        return index if slots is None else slots.revision_index(index)
+
+    def _applied_in_revisions(self) -> int:
+        return self._revision_index(self.replica.applied_index)
+
+    def _slots_changed(self) -> None:
+        """Send away the clients that wait for keys or shard channels of other groups."""
+        slots = self.slots
+        assert slots is not None, "only a sharded cluster has slots"
+        self.blocked.redirect()
+        for client in self.subscriptions.end_shard_channels(slots.serves):
+            client.renew_check()
 
     def _report_commit(self, follower: NodeId) -> None:
         self._driver.wake()

@@ -32,7 +32,7 @@ def test_only_repair_puts_an_empty_group_in_the_place_of_one_that_is_gone(tmp_pa
             known = json.loads(client.execute_command("RAFT.SHARD", "STATUS"))["map"]
             known["cards"]["2"]["version"] = 2**64 - 1  # No later card could replace it.
             with pytest.raises(redis.ResponseError, match="wrong version"):
-                client.execute_command("RAFT.SHARD", "REPAIR", json.dumps(known))
+                client.execute_command("RAFT.SHARD", "REPAIR", json.dumps(known), 0)
 
 
 def test_a_removed_node_cannot_change_the_users(tmp_path):

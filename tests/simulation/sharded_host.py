@@ -81,7 +81,7 @@ class SimulatedHost(Groups):
             unused,
             slots=lambda: machine.slots,
             status=unused,
-            when_sharded=lambda: None,
+            when_changed=lambda: None,
         )
         self._group = group
         self._simulated = node

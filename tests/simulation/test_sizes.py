@@ -13,6 +13,9 @@ from tests.simulation import churn, sizes
 FORMAT: Final = {
     "list_chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
     "shard_map.SLOTS FIRST_GROUP": "The protocol of Redis Cluster, and a stored number.",
+    "shard_map.VERSIONS_A_LIFE": "A step between stored versions.",
+    "once_replies._BY_SLOT": "A stored number.",
+    "record.PIECES": "A stored number.",
     "slots._MASK": "The protocol of Redis Cluster.",
     "rank_index.COUNT_MAX": "The most that the byte of a count holds.",
     "member_rows.HEAD_BYTES": "The length of a stored head.",

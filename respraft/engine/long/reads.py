@@ -106,6 +106,7 @@ class LongReadStarter:
         """
         for place in left.postponed:
             outcomes[left.positions[place] + place] = RunLater(commands[place])
+        index = self._executor.context.keyspace.revision_index(index)
         for places in (left.of_long_client, left.of_others):
             if places:
                 assert left.copy is not None, "the first read for a worker makes the copy"

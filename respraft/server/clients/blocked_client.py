@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeAlias
 from respraft.engine.catalog.definition import Args, Definition, Kind, keys_of
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.keyspace.record import STREAM
+from respraft.keyspace.slots import Slots
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
 from respraft.resp.errors import ReplyError
@@ -181,6 +182,9 @@ class Request:
 
 class Owner(Protocol):
     """What blocked clients need from the server."""
+
+    @property
+    def slots(self) -> Slots | None: ...
 
     def submit(self, group: CommandGroup) -> Refusal | None: ...
 

@@ -44,11 +44,12 @@ from respraft.engine.effects import (
     STREAM_EVENT,
 )
 from respraft.engine.ready_keys import ReadyKeys
+from respraft.engine.slot_check import MOVED
 from respraft.keyspace.record import LIST, STREAM
 from respraft.node.replies import give
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import Client, CommandGroup
-from respraft.resp.errors import ReplyError, syntax_error
+from respraft.resp.errors import Held, ReplyError, syntax_error
 from respraft.resp.replies import NULL_ARRAY, Later, Reply, is_nil
 from respraft.server.clients.blocked_client import BlockedClient, Name, Owner, Request, WaitState
 from respraft.server.clients.wait_queues import NO_GROUP, NO_STREAM, WaitQueues
@@ -78,6 +79,9 @@ BARRIERS_AT_ONCE: Final = 100
 
 RETRY_S: Final = 0.1
 """Pause after a try that was refused and not executed, for instance because there is no leader."""
+
+HELD_S: Final = 0.02
+"""Pause after a try whose slot is being moved."""
 
 SEEN_LAG_MS: Final = 5_000
 """An XREADGROUP BLOCK that finds nothing needs no log entry if its consumer was seen within this time."""
@@ -188,6 +192,17 @@ class BlockedClients:
             self._end(blocked)  # Nothing shows yet that its keys are empty.
         return True
 
+    def redirect(self) -> None:
+        """Give MOVED to the clients whose keys have left this group. A try under way gets its own reply."""
+        for blocked in list(self._by_client.values()):
+            if blocked.is_idle and (error := self._misplaced(blocked)) is not None and error.code == MOVED:
+                self._finish(blocked, error)
+
+    def _misplaced(self, blocked: BlockedClient) -> ReplyError | None:
+        slots, definition = self._owner.slots, blocked.definition
+        rejection = admit(None, definition, blocked.args, False, slots, lambda _args: definition)
+        return None if rejection is None else rejection.error
+
     def take_answers(self, answers: Iterable[Answer]) -> Iterable[Answer]:
         """Take those answers of a turn that belong to tries and barriers, and return the others."""
         if not self._by_client:
@@ -268,6 +283,8 @@ class BlockedClients:
                 continue  # A try or another barrier decides.
             if answer.refusal is not None:
                 self._refused(blocked, answer.refusal)
+            elif self._owner.slots is not None and (error := self._misplaced(blocked)) is not None:
+                self._finish(blocked, error)
             elif blocked.state is WaitState.NEW and (
                 self._needs_try(blocked) or _rejection(blocked) is not None
             ):
@@ -345,7 +362,10 @@ class BlockedClients:
     def _answered_transaction(self, clients: list[BlockedClient], answer: Answer) -> None:
         """Take the reply to the transaction of `_try_together`."""
         result = None if answer.refusal is not None else answer.replies[0]
-        replies = result if isinstance(result, list) else [NULL_ARRAY] * len(clients)
+        is_misplaced = isinstance(result, Held) or (isinstance(result, ReplyError) and result.code == MOVED)
+        replies = (
+            result if isinstance(result, list) else [result if is_misplaced else NULL_ARRAY] * len(clients)
+        )
         for blocked, reply in zip(clients, replies, strict=True):
             each = Answer(answer.client, 1, [reply], answer.refusal)
             self._answered([blocked], each, counted=isinstance(result, list))
@@ -362,6 +382,9 @@ class BlockedClients:
             self._refused(blocked, answer.refusal)
             return
         reply = answer.replies[0]
+        if isinstance(reply, Held):
+            self._hold(blocked)
+            return
         if blocked.state is WaitState.NEW and isinstance(reply, Later):
             blocked.args = reply.args
         elif blocked.state is WaitState.BLOCKED and isinstance(reply, ReplyError):
@@ -376,10 +399,24 @@ class BlockedClients:
         else:
             if counted:
                 self._meter.of(blocked.definition.name).untimed -= 1
+            if self._owner.slots is not None and (error := self._misplaced(blocked)) is not None:
+                self._finish(blocked, error)  # Its slot has left while it was tried.
+                return
             self._keep(blocked)
             self.queues.serve_with(blocked)
             if blocked.late and not blocked.reply.resolved:
                 self._end(blocked)
+
+    def _hold(self, blocked: BlockedClient) -> None:
+        """Try again soon, because a slot is being moved."""
+        if blocked.ending is not None:
+            self._finish(blocked, blocked.ending)
+        else:
+            self._loop.call_later(HELD_S, self._retry_held, blocked)
+
+    def _retry_held(self, blocked: BlockedClient) -> None:
+        if blocked.is_idle:
+            self._try(blocked)
 
     def _refused(self, blocked: BlockedClient, refusal: Refusal) -> None:
         """Continue after a try or a barrier that was refused."""

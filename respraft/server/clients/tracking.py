@@ -128,6 +128,7 @@ class TrackingTable(EffectReceiver):
         *,
         subscribes: Callable[[Any], bool],
         long_readers: Callable[[], Iterable[Client]] = tuple,
+        revision_index: Callable[[int], int] = int,
     ) -> None:
         """Begin without clients. Effects are only collected while there are some.
 
@@ -137,7 +138,9 @@ class TrackingTable(EffectReceiver):
             find_client: Returns a connection by its id.
             subscribes: Tells whether a connection has subscriptions.
             long_readers: Returns the connections that wait for a long read.
+            revision_index: See `Keyspace.revision_index`.
         """
+        self._revision_index = revision_index
         self._effects = effects
         self._table = table
         self._find_client = find_client
@@ -261,7 +264,7 @@ class TrackingTable(EffectReceiver):
         group, tracking.group = tracking.group, None
         if group is None:
             return
-        revision = (answer.index << PLACE_BITS) + answer.position
+        revision = (self._revision_index(answer.index) << PLACE_BITS) + answer.position
         if answer.index and tracking.no_loop:
             tracking.own.append(range(revision, revision + len(group.writes)))
         if group.replies or tracking.missed is None:

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS
+from respraft.engine.effects import ALL_EFFECTS, DATABASE_CHANGED, PLACE_BITS, SLOTS_TAKEN
+from respraft.keyspace.slots import slot_of
 from respraft.node.interface import EffectReceiver
 from respraft.server.clients.multi import Watch
 from respraft.server.runtime.deferred import Deferred
@@ -85,7 +86,12 @@ class AbsentKeys(EffectReceiver):
         """Mark the connections that watch a key which has come, by a write or by SWAPDB."""
         steps = 0
         for effect in effects:
-            if effect.kind == DATABASE_CHANGED:
+            if effect.event == SLOTS_TAKEN:  # Anything may have happened to its keys in another group.
+                first, last = map(int, effect.key.split(b"-"))
+                for key, absences in self._by_key.items():
+                    for watch, _ in absences if first <= slot_of(key) <= last else ():
+                        watch.changed = True
+            elif effect.kind == DATABASE_CHANGED:
                 steps += len(self._held)
                 if steps > STEPS_MAX:
                     for absence in list(self._held):

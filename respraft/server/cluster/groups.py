@@ -13,6 +13,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import msgpack
 
+from respraft.commands.moves import NO_MOVE
 from respraft.commands.registry import KEYSPACE
 from respraft.config import MIB
 from respraft.engine.catalog.definition import INTERNAL, Args, Definition, Kind
@@ -28,8 +29,9 @@ from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.resp.errors import ReplyError, outcome_unknown
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.directory import SHARED, VERSIONS, Directory
+from respraft.server.cluster.directory import MOVER, SHARED, VERSIONS, Directory
 from respraft.server.cluster.members import reply_of
+from respraft.server.cluster.mover import Mover
 from respraft.server.cluster.wait_replicas import ReplicaWaits
 from respraft.server.runtime.deferred import Deferred
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -47,12 +49,12 @@ NO_ANSWER: Final = "NOANSWER"
 """Code of the error for a request that may or may not have been executed. Clients never see it."""
 
 REPLACED: Final = (
-    "this group was restored or recovered, so it has no contact with the other groups. If it replaces the "
-    "old one, run `respraft shard repair`"
+    "this group serves no slots, because it was restored or recovered, or a restored group has its place. If "
+    "it is the new one, run `respraft shard repair`"
 )
 
 _FROM_OTHERS: Final = (b"SHARD", b"ACL", b"CONFIG")
-_OWN_ONLY: Final = (b"SHARD|CREATE", b"SHARD|CARD")
+_OWN_ONLY: Final = (b"SHARD|CREATE", b"SHARD|CARD", b"SHARD|SETTLE")
 
 
 class _Request(msgspec.Struct, array_like=True):
@@ -109,15 +111,17 @@ class Groups(EffectReceiver):
         *,
         slots: Callable[[], Slots | None],
         status: Callable[[], NodeStatus],
-        when_sharded: Callable[[], None],
+        when_changed: Callable[[], None],
     ) -> None:
-        """Begin without links. `when_sharded` is called when this process first has a map."""
+        """Begin without links. `when_changed` is called when the group has other slots."""
         self._node = node
         self._effects = effects
         self._waits = waits
         self._slots = slots
         self._status = status
-        self._when_sharded = when_sharded
+        self._when_changed = when_changed
+        self._ranges: object = None
+        self._replaced: tuple[object, bool] = (None, False)  # For a map.
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
         self._tasks: set[asyncio.Task[None]] = set()
         self.directory: Directory | None = None
@@ -166,15 +170,20 @@ class Groups(EffectReceiver):
 
     def on_effects_missed(self) -> None:
         """Look at the map."""
-        if self.directory is not None:
-            self.directory.map_changed()
-        elif self._slots() is not None:
-            self.directory = directory = Directory(self)
+        slots = self._slots()
+        if slots is None:
+            return
+        if self.directory is None:
+            self.directory = Directory(self)
             self._effects.listen(self, MAP_CHANGED | FOR_ALL_GROUPS)
-            self._spawn(directory.keep_card())
-            for group in directory.others:
-                self._spawn(directory.inform(group))
-            self._when_sharded()
+            self._spawn(self.directory.keep_card())
+            self._spawn(Mover(self).run())
+        for group in self.directory.map_changed():
+            self._spawn(self.directory.inform(group))
+        self.wake(MOVER)
+        ranges, self._ranges = self._ranges, slots.map.ranges_of(slots.group)
+        if ranges != self._ranges:
+            self._when_changed()
 
     # -- Host ----------------------------------------------------------------------------------------
 
@@ -188,13 +197,18 @@ class Groups(EffectReceiver):
         is_member = status.node_id in [member.id for member in status.members]
         return card_of(status, self.shard_map().group) if is_member and self.leads() else None
 
+    def is_leader(self) -> bool:
+        return self._node.replica.leading.active
+
     def leads(self) -> bool:
-        return self._node.replica.leading.active and not self.is_replaced()
+        return self.is_leader() and not self.is_replaced()
 
     def is_replaced(self) -> bool:
-        """Tell whether this group comes from a backup or a recovery, and the map names the old one."""
+        """Tell whether the map names another group in the place of this one. Then it serves nothing."""
         present = self.shard_map()
-        return present.cards[present.group].origin != self._node.origin()
+        if self._replaced[0] is not present.cards:
+            self._replaced = present.cards, present.cards[present.group].origin != self._node.origin()
+        return self._replaced[1]
 
     def now_s(self) -> float:
         return asyncio.get_running_loop().time()
@@ -255,7 +269,7 @@ class Groups(EffectReceiver):
             raise outcome_unknown() if error.code == NO_ANSWER else error from None
         with contextlib.suppress(ReplyError):  # The leader of group 1 sends it later.
             share = [b"SHARD", b"SHARE", await self.call(FIRST_GROUP, SHARED)]
-            groups = [group for group in present.cards if group not in present.silent]
+            groups = [group for group in present.groups() if group not in present.silent]
             await asyncio.gather(*[self._send(group, share) for group in groups], return_exceptions=True)
         return reply
 
@@ -273,7 +287,9 @@ class Groups(EffectReceiver):
                 if route.link is not None:
                     route.link.end("the check is over")
 
-        await asyncio.gather(*[check(card) for card in planned.cards.values() if card.group != planned.group])
+        await asyncio.gather(
+            *[check(planned.cards[group]) for group in planned.groups() if group != planned.group]
+        )
 
     # -- Private -------------------------------------------------------------------------------------
 
@@ -319,7 +335,7 @@ class Groups(EffectReceiver):
                 raise ReplyError(NO_ANSWER, f"{route.address}: {error}") from None
             finally:
                 route.failed.pop(route.address, None)
-                if response is None or response.code not in ("", "ERR"):
+                if response is None or response.code not in ("", "ERR", NO_MOVE):
                     route.failed[route.address] = None
                     if route.link is not None:
                         route.link.end("a request has failed")

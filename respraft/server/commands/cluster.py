@@ -273,6 +273,7 @@ def _shards(server: ServerView) -> list[_Shard]:
             [node.id for node in card.nodes if group in known.silent],
         )
         for group, card in known.cards.items()
+        if not card.is_removed
     ]
 
 

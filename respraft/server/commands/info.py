@@ -334,7 +334,7 @@ def _cluster(server: ServerView) -> Fields:
     slots = server.slots
     if slots is None:
         return {"cluster_enabled": 0}
-    return {"cluster_enabled": 1, "cluster_group": slots.group, "cluster_groups": len(slots.map.cards)}
+    return {"cluster_enabled": 1, "cluster_group": slots.group, "cluster_groups": len(slots.map.groups())}
 
 
 def _keyspace(server: ServerView) -> Fields:

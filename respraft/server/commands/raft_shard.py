@@ -1,24 +1,27 @@
 """RAFT.SHARD: what `respraft shard` sends. Maps and descriptions are JSON."""
 
 from hashlib import sha256
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from respraft.commands.moves import NO_MOVE
 from respraft.commands.shards import Shared
 from respraft.engine.catalog.definition import Args
 from respraft.engine.catalog.documentation import argument
-from respraft.keyspace.shard_map import Card, ShardMap
+from respraft.keyspace.shard_map import Card, Plan, ShardMap
 from respraft.resp.errors import ReplyError, syntax_error
 from respraft.resp.replies import OK, Reply
-from respraft.server.cluster.directory import SHARED, card_command
+from respraft.server.cluster.directory import SHARED, VERSIONS
 from respraft.server.cluster.groups import card_of
 from respraft.server.commands.raft import raft_command, split_name
 from respraft.server.commands.views import ClientView, LocalReply, ServerView
 
 LEVEL: Final = 4
+
+T = TypeVar("T")
 
 
 class Description(msgspec.Struct, frozen=True):
@@ -31,34 +34,67 @@ class Description(msgspec.Struct, frozen=True):
     """A digest of its users and settings. "": it has only the defaults."""
     map: ShardMap | None
     is_replaced: bool
+    databases: list[int]
+    """Those that have keys."""
 
 
 @raft_command(
     "SHARD",
     complexity="O(N) where N is the number of groups",
     admin=True,
-    arguments=[argument("operation"), argument("map", optional=True)],
+    arguments=[argument("operation"), argument("argument", optional=True, multiple=True)],
 )
 def shard(server: ServerView, _client: ClientView, args: Args) -> LocalReply:
-    """Show this group of a sharded cluster, or make it one. Use the program `respraft shard`."""
+    """Show or change this group of a sharded cluster. Use the program `respraft shard`."""
     if not server.compat.has_commands_of(LEVEL):
         raise ReplyError("ERR", f"sharding needs feature level {LEVEL}. Upgrade all nodes, then retry")
     match [arg.upper() if place == 0 else arg for place, arg in enumerate(split_name(args)[1])]:
         case [b"STATUS"]:
-            return server.groups.later(_describe(server))
+            return server.groups.later(_describe(server, is_current=server.slots is None))
+        case [b"CURRENT"]:
+            return server.groups.later(_describe(server, is_current=True))
         case [b"CHECK", text]:
             return server.groups.later(_check(server, _own_map(server, text)))
         case [b"CREATE", text]:
-            return server.groups.later(_create(server, _own_map(server, text)))
-        case [b"REPAIR", text]:
-            return server.groups.later(_repair(server, _own_map(server, text)))
+            return _run(server, b"CREATE", msgpack.encode(_own_map(server, text)))
+        case [b"REPAIR", text, version] if _is_number(version):
+            repaired = _own_map(server, text)
+            if server.slots is None or (server.slots.map.name, server.slots.group) != (
+                repaired.name,
+                repaired.group,
+            ):
+                raise ReplyError("ERR", "this is not the map of this group")
+            if not server.slots.map.cards.keys() <= repaired.cards.keys():
+                raise ReplyError("ERR", "this map lacks a group")
+            return _run(server, b"SETTLE", msgpack.encode(repaired), version)
+        case [b"ADMIT", text]:
+            planned = _parsed(text, ShardMap)
+            return _run(server, b"ADMIT", msgpack.encode(_checked(planned).cards[planned.group]))
+        case [b"PLAN", text]:
+            return _run(server, b"PLAN", msgpack.encode(_parsed(text, Plan)))
+        case [b"PAUSE" | b"LEAVE" as name, number] if _is_number(number):
+            return _run(server, name, number)
         case _:
             raise syntax_error()
 
 
-async def _describe(server: ServerView) -> Reply:
+def _run(server: ServerView, *args: bytes) -> LocalReply:
+    async def run() -> Reply:
+        try:
+            await server.groups.run([b"SHARD", *args])
+        except ReplyError as error:
+            raise ReplyError("ERR", error.text) if error.code == NO_MOVE else error from None
+        return OK
+
+    return server.groups.later(run())
+
+
+async def _describe(server: ServerView, *, is_current: bool) -> Reply:
+    """`is_current`: behind a read barrier. Otherwise a group answers without a leader, too."""
     digest = ""
-    if server.slots is None:  # This also waits for a barrier. A group with a map answers without a leader.
+    if is_current and server.slots is not None:
+        await server.groups.run(VERSIONS)
+    elif is_current:
         shared = msgpack.decode(await server.groups.run(SHARED), type=Shared)
         if shared.users or shared.settings:
             digest = sha256(msgpack.encode(replace(shared, version=0))).hexdigest()
@@ -69,6 +105,7 @@ async def _describe(server: ServerView) -> Reply:
         digest,
         None if slots is None else slots.map,
         slots is not None and server.groups.is_replaced(),
+        list(server.stats.database_sizes()),
     )
     return msgspec.json.encode(description)
 
@@ -79,28 +116,27 @@ async def _check(server: ServerView, planned: ShardMap) -> Reply:
     return OK
 
 
-async def _create(server: ServerView, planned: ShardMap) -> Reply:
-    await server.groups.run([b"SHARD", b"CREATE", msgpack.encode(planned)])
-    return OK
+def _is_number(arg: bytes) -> bool:
+    return arg.isdigit() and len(arg) < 18
 
 
-async def _repair(server: ServerView, repaired: ShardMap) -> Reply:
-    if server.slots is None or not server.slots.map.has_place_of(repaired):
-        raise ReplyError("ERR", "this is not the map of this group")
-    await server.groups.run([b"SHARD", b"LEARN", msgpack.encode(list(repaired.cards.values()))])
-    if server.groups.is_replaced():
-        await server.groups.run(card_command(repaired.cards[repaired.group], ()))
-    return OK
+def _parsed(text: bytes, kind: type[T]) -> T:
+    try:
+        found = msgspec.json.decode(text, type=kind)
+        msgpack.encode(found)
+    except (ValueError, OverflowError, msgspec.DecodeError) as error:
+        raise ReplyError("ERR", f"this is no valid {kind.__name__}: {error}") from None
+    return found
+
+
+def _checked(planned: ShardMap) -> ShardMap:
+    if mistake := planned.mistake() or ("" if planned.group in planned.cards else "it has no such group"):
+        raise ReplyError("ERR", f"the map is wrong: {mistake}")
+    return planned
 
 
 def _own_map(server: ServerView, text: bytes) -> ShardMap:
-    try:
-        planned = msgspec.json.decode(text, type=ShardMap)
-        msgpack.encode(planned)
-    except (ValueError, OverflowError, msgspec.DecodeError) as error:
-        raise ReplyError("ERR", f"this is no map of a sharded cluster: {error}") from None
-    if mistake := planned.mistake() or ("" if planned.group in planned.cards else "it has no such group"):
-        raise ReplyError("ERR", f"the map is wrong: {mistake}")
+    planned = _checked(_parsed(text, ShardMap))
     if planned.cards[planned.group].origin != server.stats.raft_status().origin:
         raise ReplyError("ERR", f"this node is not in group {planned.group} of that map")
     return planned

@@ -26,7 +26,7 @@ from respraft.engine.outcomes import NeedsLog, replies_of
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP2, Reply, Several, encode_all
 from respraft.resp.requests import RequestLimits, RequestParser
 from respraft.server.clients.auth import still_allowed
@@ -57,6 +57,9 @@ NAME_BYTES_MAX: Final = 256
 GIVEN_UP_MS: Final = 50.0
 """A client that stops sending after it has waited so long for a long read has gone. One that only closes its
 side of the connection, as `nc` does, does so at once."""
+
+HELD_MS: Final = 250.0
+"""A command whose slot is being moved is tried again after so long, if the map has not changed before."""
 
 _ABANDONED: Final = ReplyError("UNBLOCKED", "not sent: without a reply, drivers send the command again")
 """Ends the wait of a client that has gone, whose user was deleted, or whose node stops."""
@@ -109,6 +112,10 @@ class ClientConnection(ClientSocket):
         self._submitted = 0  # Number of commands in the group in flight.
         self._group: CommandGroup | None = None  # In flight. None: the command needs no group.
         self._replies_due = 0  # For what is in flight. A whole transaction counts once.
+        self._sent: list[Command] = []  # In a sharded cluster: what the group in flight was made of,
+        self._reads: list[tuple[int, Command]] = []  # and its reads.
+        self._held_ms: float | None = None  # Since when its next command waits for a move.
+        self._again: list[Command] | None = None  # What is in flight is that wait. These run after it.
         self._limits = limits
         self._authenticated = True
         self._never_logged_in = False  # True: the client has the low limits of `gate.py`.
@@ -332,6 +339,8 @@ class ClientConnection(ClientSocket):
             following, count = queue.next_group(self, taken, alone=self.reply_mode == "skip")
             taken += count
             if isinstance(following, CommandGroup):
+                if self._server.slots is not None:
+                    self._sent, self._reads = commands[taken - count : taken], following.reads
                 refusal = self._submit(following, count)
                 if refusal is None:
                     break
@@ -399,6 +408,10 @@ class ClientConnection(ClientSocket):
         """Execute a local command, and return the bytes of its reply. None: the reply comes later."""
         if self.tracking is not None:
             self._server.tracking.runs_local(self, definition, args)
+        if isinstance(definition, Held):
+            self._may_wait = False
+            return self._conclude(self._run_after_move(definition, args))
+        self._held_ms = None
         if isinstance(definition, ReplyError):
             self._may_wait = False
             reply: LocalReply = definition
@@ -411,6 +424,42 @@ class ClientConnection(ClientSocket):
             if definition.waits is None:  # BLPOP and the like change nothing in the connection.
                 self.renew_check()
         return self._conclude(reply)
+
+    def _wait_for_move(self) -> Deferred | None:
+        """Return what a held command waits for. None: it has waited for `client.park_ms`, and must fail."""
+        server = self._server
+        if self._held_ms is None:
+            self._held_ms = server.now_ms
+        left_ms = self._held_ms + server.config.client.park_ms - server.now_ms
+        if left_ms <= 0 or self._ended:
+            if len(self._queue.commands) <= 1:  # Otherwise the rest of its pipeline must not wait again.
+                self._held_ms = None
+            return None
+        return server.held.wait(min(left_ms, HELD_MS) / 1000)
+
+    def _run_after_move(self, error: Held, args: Command) -> LocalReply:
+        """Let a command of the client wait, and then run as if it had just arrived."""
+        moved = self._wait_for_move()
+        if moved is None:
+            return error
+        self._again = [args]
+        return moved
+
+    def _ask_after_move(self, error: Held, ask: Ask) -> LocalReply:
+        """Let the commands of a local command wait, and submit them again."""
+        moved = None if error.is_behind else self._wait_for_move()
+        if moved is None:
+            return ask if error.is_behind else error
+        return Ask(lambda _replies: ask, awaited=moved)
+
+    def _first_held(self, replies: Sequence[Reply]) -> int:
+        """Return the position from which a group can be sent again, because a slot is being moved; or -1."""
+        for first, reply in enumerate(replies):
+            if isinstance(reply, Held):
+                reads = {before + number for number, (before, _) in enumerate(self._reads)}
+                later = [isinstance(replies[at], Held) or at in reads for at in range(first, len(replies))]
+                return first if all(later) else -1
+        return -1
 
     def _hang_up(self) -> bytes:
         """Close the connection in place of a reply, and execute no later command. Return no bytes."""
@@ -462,6 +511,10 @@ class ClientConnection(ClientSocket):
         group, self._group = self._group, None
         if self._transport is None:
             return
+        again, self._again = self._again, None
+        if again is not None:
+            self._run_again(again)
+            return
         is_last = False
         if self.tracking is not None:
             is_last = group is None and self._server.tracking.tells_before_reply(self)
@@ -477,6 +530,8 @@ class ClientConnection(ClientSocket):
         if replies is not outcomes:
             self._server.accounts.note_nested(self, outcomes)
         error = None if answer.refusal is None else self._server.refusal_error(answer.refusal)
+        if error is None and self._server.slots is not None and self._holds(replies, ask, group):
+            return
         if answer.unrun and ask is None:  # These reads did not fit into the turn. Submit them again.
             self.commands_total -= self._queue.put_back(answer.unrun, len(replies))
         if ask is not None:
@@ -502,6 +557,34 @@ class ClientConnection(ClientSocket):
             self.hold_messages()
             self._effects.when_delivered().when_resolved(partial(self._reply_with_messages, data, is_last))
 
+    def _holds(self, replies: Sequence[Reply], ask: Ask | None, group: CommandGroup | None) -> bool:
+        """Answer the commands before one that was held, and let the others wait. Tell whether there is
+        one."""
+        sent, self._sent = self._sent, []
+        if group is None:
+            return False
+        first = self._first_held(replies) if ask is None else len(replies) - 1
+        error = replies[first] if first >= 0 else None
+        if first != 0 or not isinstance(error, Held):
+            self._held_ms = None
+        if not isinstance(error, Held):
+            return False
+        if ask is not None:
+            data = self._conclude(self._ask_after_move(error, ask))
+            if data is not None:
+                self._reply(data)
+            return True
+        moved = None if error.is_behind else self._wait_for_move()
+        if (moved is None and not error.is_behind) or self.user is not self._asked_as:
+            return False
+        self.commands_total -= self._queue.put_back_sent(sent, first)
+        data = self._encode(replies[:first]) if first else b""
+        if moved is not None:
+            self._again = []
+            self._await(moved)
+        self._reply(data)
+        return True
+
     def _reply_with_messages(self, data: bytes, is_last: bool, _delivered: Reply) -> None:
         self.in_flight = False
         messages = self._release_messages()
@@ -525,9 +608,12 @@ class ClientConnection(ClientSocket):
 
     def run_again(self, args: Command) -> None:
         """Run a command again, and continue: CLIENT PAUSE has held it, or it is a script that writes."""
+        self._run_again([args])
+
+    def _run_again(self, commands: list[Command]) -> None:
         self.in_flight = self._queue.waits = False
-        self.commands_total -= 1
-        self._queue.commands.insert(0, args)
+        self.commands_total -= len(commands)
+        self._queue.commands[:0] = commands
         if self._closing:
             self._when_idle()
         else:

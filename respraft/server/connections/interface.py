@@ -10,6 +10,7 @@ from respraft.replica.long_reads import LongReads
 from respraft.replica.state_machine import Command
 from respraft.resp.errors import ReplyError
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.waiting import WaitingClients
 from respraft.server.commands.views import ServerView
@@ -22,6 +23,7 @@ class Owner(ServerView, Protocol):
 
     busy: Busy
     gate: LoginCheck
+    held: HeldClients
     limited_log: LimitedLog
     output_limits: OutputLimits
     scheduler: Scheduler

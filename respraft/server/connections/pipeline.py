@@ -29,11 +29,12 @@ from respraft.engine.catalog.table import CommandTable
 from respraft.engine.command_stats import Meter
 from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.multi import encode_transaction
+from respraft.engine.slot_check import HELD, MOVED
 from respraft.keyspace.slots import Slots
 from respraft.replica.columns import UNIFORM_MIN, columns_of
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.state_machine import Command
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import QUEUED, Reply, append_all
 from respraft.resp.requests import RequestParser
 from respraft.server.clients.multi import AT_ONCE, Transaction
@@ -103,7 +104,9 @@ def encode_with(
         append_all(parts, replies[start:position], protocol)
         parts.append(_MULTI)
         parts.append(_QUEUED * (len(transaction.sent) - 2))
-        if transaction.single and position < ran:
+        reply = replies[position]
+        is_refused = isinstance(reply, Held) or (isinstance(reply, ReplyError) and reply.code == MOVED)
+        if transaction.single and position < ran and not is_refused:
             parts.append(_ONE_REPLY)
         start = position
     append_all(parts, replies[start:], protocol)
@@ -240,6 +243,12 @@ class RequestQueue:
         self.commands[:0] = commands
         return len(commands)
 
+    def put_back_sent(self, sent: list[Command], start: int) -> int:
+        """Do the same with all from `start` on, given the commands that the last group was made of."""
+        start += sum([len(each.sent) - 1 for each in self.announced if each.position < start])
+        self.commands[:0] = sent[start:]
+        return len(sent) - start
+
     def clear(self) -> None:
         """Remove all requests. A closed connection lives until the next garbage collection."""
         self._parser.clear()
@@ -290,7 +299,7 @@ class RequestQueue:
             definition = check(args)
             if slots is not None and isinstance(definition, Definition) and definition.name not in AT_ONCE:
                 rejection = admit(None, definition, args, False, slots, self._table.check)
-                if rejection is not None:
+                if rejection is not None and rejection.error is not HELD:
                     return position, rejection.error
             if isinstance(definition, ReplyError) or definition.kind is Kind.LOCAL:
                 return position, definition
@@ -318,7 +327,9 @@ class RequestQueue:
         plain = user.name == DEFAULT
         self.announced = []
         end = min(len(queue), start + (1 if alone else self._group_max))
-        if end - start >= UNIFORM_MIN and plain and not self.checks_each:
+        slots = self._slots()
+        moving = slots if slots is not None and (slots.last_held >= 0 or slots.has_strays) else None
+        if end - start >= UNIFORM_MIN and plain and not self.checks_each and moving is None:
             whole_group = self._uniform_group(client, start, end)
             if whole_group is not None:
                 return whole_group, end - start
@@ -329,6 +340,10 @@ class RequestQueue:
         while position < end:
             args = queue[position]
             definition = check(args)
+            if moving is not None and self._is_held(moving, definition, args):
+                if position > start:
+                    break
+                return HELD, 1
             if (
                 isinstance(definition, ReplyError)
                 or definition.kind is Kind.LOCAL
@@ -362,6 +377,15 @@ class RequestQueue:
         stale = client.stale_reads and not tries
         group = CommandGroup(client, client.database, writes, reads, size, stale=stale)
         return group, position - start
+
+    def _is_held(self, slots: Slots, definition: Definition | ReplyError, args: Command) -> bool:
+        """Tell whether a command would be held. It would make the log hold other clients' commands, too."""
+        if isinstance(definition, ReplyError):
+            return False
+        rejection = admit(
+            None, definition, args, False, slots, self._table.check, definition.kind is Kind.WRITE
+        )
+        return rejection is not None and rejection.error is HELD
 
     def _count_rejected(self, args: Command) -> None:
         self.on_refused(args)

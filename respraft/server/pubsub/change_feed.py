@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 from respraft.costs import GLOB_STEPS_PER_ELEMENT
 from respraft.engine.acl.rules import User
 from respraft.engine.effect_types import KeyEffect
-from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED
+from respraft.engine.effects import ALL_EFFECTS, PLACE_BITS, SETTINGS_CHANGED, SLOTS_GIVEN, SLOTS_TAKEN
 from respraft.engine.long.packed_effects import PackedEffects
 from respraft.engine.parsing.glob import PatternMatcher
 from respraft.node.interface import EffectReceiver
@@ -58,7 +58,7 @@ STEPS_AT_ONCE: Final = 5000
 """Work in one pass of the event loop, about 5 ms. An event with a short key is one step. The remaining
 clients get their changes in the next pass."""
 
-WHOLE_DATABASE: Final = ("flushdb", "swapdb")
+WHOLE_DATABASE: Final = ("flushdb", "swapdb", SLOTS_GIVEN, SLOTS_TAKEN)
 """Events that concern all keys of a database. They have an empty key, and go to all clients."""
 
 STEPS_TO_SEND: Final = 20

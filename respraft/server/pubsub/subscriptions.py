@@ -205,6 +205,16 @@ class Subscriptions(EffectReceiver):
                 self.unsubscribe(client, names, name)
         return self.has(client)
 
+    def end_shard_channels(self, stays: Callable[[bytes], bool]) -> list[Any]:
+        """End the subscriptions to shard channels of other groups. Tell their clients, and return them."""
+        names = self.shard_channels
+        ended = [(client, name) for name, all_ in names.by_name.items() if not stays(name) for client in all_]
+        for client, name in ended:
+            self.unsubscribe(client, names, name)
+            message = Push([b"sunsubscribe", name, names.count(client)])
+            self._output_limits.send(client, encode_all([message], client.protocol))
+        return list({client: None for client, _ in ended})
+
     def disconnected(self, client: Subscriber) -> None:
         """End all subscriptions of a closed connection. If there are many, other clients get their turn in
         between."""

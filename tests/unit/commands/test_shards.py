@@ -189,9 +189,9 @@ def test_a_map_is_created_once_and_only_without_keys():
 def test_late_cards_change_nothing():
     group = Group()
     moved = replace(CARDS[2], version=3, nodes=(GroupNode(1, "[::1]:7", "[::1]:8", ready=True),))
-    assert [group("SHARD LEARN", [card]) for card in (moved, replace(CARDS[2], version=2))] == [1, 0]
+    assert [group("SHARD LEARN", [card], []) for card in (moved, replace(CARDS[2], version=2))] == [1, 0]
     assert group("GET a") == ReplyError("MOVED", "15495 ::1:7")
-    assert group("SHARD LEARN", [replace(CARDS[1], version=9)]) == 0
+    assert group("SHARD LEARN", [replace(CARDS[1], version=9)], []) == 0
     terms = [group("SHARD CARD", replace(CARDS[1], term=term), ()) for term in (3, 3, 2, 4)]
     assert terms == [1, 1, 1, 2]
 

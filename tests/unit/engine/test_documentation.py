@@ -104,6 +104,7 @@ def test_docs_name_the_subcommands() -> None:
     docs = command_docs(defined("raft"))
     assert set(docs[b"subcommands"]) == {
         b"raft|backup",
+        b"raft|shard",
         b"raft|cluster",
         b"raft|events",
         b"raft|help",

@@ -35,7 +35,7 @@ class Requests:
 CLIENTS: Final = (b"a", b"b", b"c", b"d", b"e", b"f")
 
 clients = st.sampled_from(CLIENTS)
-replies = st.one_of(st.none(), st.binary(max_size=3), st.just(bytes(GENERATION_BYTES_MAX)))
+replies = st.one_of(st.none(), st.binary(min_size=1, max_size=3), st.just(bytes(GENERATION_BYTES_MAX)))
 
 
 @given(st.lists(st.tuples(clients, replies, st.booleans(), st.booleans()), max_size=40))

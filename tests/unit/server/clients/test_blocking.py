@@ -56,6 +56,8 @@ class _Pusher:
 class Node:
     """A node whose clients wait. It executes what they submit at the end of each pass."""
 
+    slots = None
+
     def __init__(self, *, keys_max: int = KEYS_MAX, keys_bytes_max: int = KEYS_BYTES_MAX) -> None:
         self.keyspace = Keyspace()
         self.loop = Loop()

@@ -23,6 +23,7 @@ from respraft.resp.replies import OK, RESP2, Reply, encode
 from respraft.server.clients.auth import Accounts
 from respraft.server.clients.blocking import BlockedClients
 from respraft.server.clients.busy import Busy
+from respraft.server.clients.held import HeldClients
 from respraft.server.clients.login_check import LoginCheck
 from respraft.server.clients.multi import Transaction, Watch
 from respraft.server.clients.pause import Pause
@@ -371,6 +372,7 @@ class FakeServer:
         self.busy = Busy(lambda: self.config.client.busy_reply_ms, list)
         self.gate = LoginCheck(config.client, table, self.accounts)
         self.blocked = BlockedClients(self, self.effects, timers, self.stats.meter, table.lookup)
+        self.held = HeldClients(timers, self.effects)
         self.waiting = WaitingClients(cut_off_ms=lambda: 0, is_stalled=lambda: False)
         self.pause = Pause(timers, ignore, says_reads)
         self.tracking = TrackingTable(make_effects(), table, ignore, subscribes=bool)

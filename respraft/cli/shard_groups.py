@@ -1,0 +1,141 @@
+"""How the tools talk to the groups of a sharded cluster, with RAFT.SHARD."""
+
+import time
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final, NamedTuple
+
+import msgspec
+
+from respraft.cli.connect import first_answer, raft_status
+from respraft.cli.output import Failed
+from respraft.cli.survey import at
+from respraft.exit_codes import EXIT_WRONG
+from respraft.keyspace.shard_map import SLOTS, Card, ShardMap, SlotRange, merged
+from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
+from respraft.server.commands.raft_shard import Description
+
+SILENCE_S: Final = 10.0
+"""How long a node may take for a reply. Without a leader, it answers with an error before that."""
+
+PATIENCE_S: Final = 15.0
+"""How long a group may fail to answer. An election takes less."""
+
+POLL_S: Final = 0.1
+
+UNCHANGED: Final = "Nothing was changed"
+
+
+class Group(NamedTuple):
+    """A group, as one of its nodes has described it."""
+
+    server: Server
+    about: Description
+    map: ShardMap
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it has no move, no plan and no index to build."""
+        return self.map.move is None and not self.map.plan.ranges and self.map.unindexed is None
+
+
+def wrong(text: str) -> Failed:
+    """Return the error for a request that cannot be met."""
+    return Failed(f"{text}. {UNCHANGED}", EXIT_WRONG)
+
+
+def describe(server: Server, silence_s: float = SILENCE_S, *, is_current: bool = False) -> Description:
+    """Return the group of a node. `is_current`: behind a read barrier. Raises ServerFailed."""
+    with Connection(server, silence_s=silence_s) as connection:
+        raft_status(connection)
+        reply = connection.ask(["RAFT.SHARD", "CURRENT" if is_current else "STATUS"])
+    if isinstance(reply, ServerError):
+        reason = "its release has no sharding. Upgrade it" if "unknown command" in str(reply) else reply
+        kind = ServerRefused if str(reply).startswith(("ERR", "NOPERM")) else ServerFailed
+        raise kind(f"{server.address} cannot describe its group: {reason}")
+    return msgspec.json.decode(reply, type=Description)
+
+
+def first_group(servers: Sequence[Server]) -> Group:
+    """Return the group of the first node that answers. Raises Failed if it is not sharded."""
+    server, about = first_answer(servers, lambda server: (server, describe(server)))
+    if about.map is None:
+        raise Failed(
+            f"the cluster at {server.address} is not sharded. See `respraft shard enable`", EXIT_WRONG
+        )
+    return Group(server, about, about.map)
+
+
+def ask_group(seed: Group, card: Card, silence_s: float = SILENCE_S, *, is_current: bool = True) -> Group:
+    """Return a group of the cluster of `seed`, from any of its nodes. Raises ServerFailed."""
+
+    def ask(server: Server) -> Group:
+        about = describe(server, silence_s, is_current=is_current)
+        if about.map is None or (about.map.name, about.map.group) != (seed.map.name, card.group):
+            raise ServerFailed(f"{server.address} is not in group {card.group}")
+        return Group(server, about, about.map)
+
+    servers = [at(seed.server, node.client) for node in card.leader_first()]
+    return first_answer([seed.server, *servers] if card.group == seed.map.group else servers, ask)
+
+
+def all_groups(seed: Group, without: int = 0) -> dict[int, Group]:
+    """Return the present state of each group, but for one. Wait for elections. Raises ServerFailed."""
+
+    def patiently(card: Card) -> Group:
+        end_s = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return ask_group(seed, card)
+            except ServerFailed as error:
+                if isinstance(error, ServerRefused) or time.monotonic() > end_s:
+                    raise type(error)(f"group {card.group} does not answer: {error}") from error
+                time.sleep(POLL_S)
+
+    found: dict[int, Group] = {}
+    while True:
+        cards = newest_cards([seed.map, *[group.map for group in found.values()]])
+        missing = [card for n, card in cards.items() if n not in (*found, without) and not card.is_removed]
+        if not missing:
+            return {
+                number: found[number] for number in cards if number in found and not cards[number].is_removed
+            }
+        missing = [
+            card for card in missing if card.group == seed.map.group
+        ] or missing  # Its map may be newer.
+        with ThreadPoolExecutor(len(missing)) as threads:
+            found |= {group.map.group: group for group in threads.map(patiently, missing)}
+
+
+def newest_cards(maps: Iterable[ShardMap]) -> dict[int, Card]:
+    """Return the newest card of each group."""
+    cards = sorted(
+        [card for each in maps for card in each.cards.values()], key=lambda c: (c.group, c.version)
+    )
+    return {card.group: card for card in cards}
+
+
+def owners_of(ranges: Iterable[SlotRange]) -> list[SlotRange | None]:
+    """Return for each slot the range with the highest epoch that has it."""
+    owners: list[SlotRange | None] = [None] * SLOTS
+    for each in sorted(ranges, key=lambda each: each.epoch):
+        owners[each.first : each.last + 1] = [each] * (each.last + 1 - each.first)
+    return owners
+
+
+def newest_ranges(maps: Iterable[ShardMap]) -> tuple[SlotRange, ...]:
+    """Return the owners of all slots, from what several groups know."""
+    owners = owners_of([each for known in maps for each in known.ranges])
+    return tuple(merged(SlotRange(at, at, each.group, each.epoch) for at, each in enumerate(owners) if each))
+
+
+def send(server: Server, *args: object, outcome: str = UNCHANGED) -> None:
+    """Send RAFT.SHARD. Structs go as JSON. Raises Failed, with `outcome` at the end of its text."""
+    words = [msgspec.json.encode(arg) if isinstance(arg, msgspec.Struct) else str(arg) for arg in args]
+    try:
+        with Connection(server) as connection:
+            reply = connection.ask(["RAFT.SHARD", *words])
+    except ServerFailed as error:
+        raise Failed(f"{error}. {outcome}") from error
+    if isinstance(reply, ServerError):
+        raise Failed(f"{server.address}: {str(reply).removeprefix('ERR ')}. {outcome}")

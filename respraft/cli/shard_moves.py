@@ -1,0 +1,172 @@
+"""`respraft shard move`, `rebalance`, `drain` and `cancel`: make a plan, store it in the groups, and watch
+it.
+
+The leaders carry it out (`server/cluster/mover.py`), so it goes on when this program ends.
+"""
+
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, NamedTuple, TypeAlias
+
+from respraft.cli.output import Failed, plural
+from respraft.cli.progress import counted
+from respraft.cli.shard_groups import POLL_S, Group, all_groups, ask_group, newest_ranges, send, wrong
+from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Plan, SlotRange, merged
+from respraft.net.client import ServerFailed
+
+STUCK_S: Final = 60.0
+"""After so long without progress, and with a known reason, the program ends."""
+
+ROUNDS_MAX: Final = 8
+"""So often a plan is made anew, with other slots in place of those that were too large."""
+
+GOES_ON: Final = "The stored plan goes on. Repeat this command to watch it, or run `respraft shard cancel`"
+
+Planner: TypeAlias = Callable[[Sequence[int], Sequence[int], Collection[int]], dict[int, int]]
+"""Takes the group of each slot, all groups, and slots that must stay. Returns the target of some slots."""
+
+
+class Step(NamedTuple):
+    """A line of a plan. These are also the fields of `--json`."""
+
+    first: int
+    last: int
+    source: int
+    target: int
+
+
+def to_group(slots: Collection[int], target: int) -> Planner:
+    """Return the planner of `shard move`."""
+
+    def plan(owners: Sequence[int], groups: Sequence[int], fixed: Collection[int]) -> dict[int, int]:
+        _check_group(target, groups)
+        return {slot: target for slot in slots if owners[slot] != target and slot not in fixed}
+
+    return plan
+
+
+def balanced(owners: Sequence[int], groups: Sequence[int], fixed: Collection[int]) -> dict[int, int]:
+    """Plan `shard rebalance`. A group gives its last slots away, so that ranges stay few."""
+    counts = {group: owners.count(group) for group in groups}
+    by_size = sorted(groups, key=lambda group: -counts[group])
+    shares = {group: SLOTS // len(groups) + (at < SLOTS % len(groups)) for at, group in enumerate(by_size)}
+    surplus: list[int] = []
+    for group in groups:
+        own = [slot for slot in range(SLOTS) if owners[slot] == group and slot not in fixed]
+        surplus += own[max(0, len(own) - max(0, counts[group] - shares[group])) :]
+    return _spread(
+        sorted(surplus), {group: counts[group] for group in groups if counts[group] < shares[group]}
+    )
+
+
+def drained(source: int) -> Planner:
+    """Return the planner of `shard drain`."""
+
+    def plan(owners: Sequence[int], groups: Sequence[int], fixed: Collection[int]) -> dict[int, int]:
+        _check_group(source, groups)
+        if len(groups) == 1:
+            raise wrong("there is no other group. See `respraft shard add`")
+        slots = [slot for slot in range(SLOTS) if owners[slot] == source and slot not in fixed]
+        return _spread(slots, {group: owners.count(group) for group in groups if group != source})
+
+    return plan
+
+
+def _spread(slots: list[int], counts: Mapping[int, int]) -> dict[int, int]:
+    """Give slots to the groups that have the fewest. Each gets neighbours."""
+    gains = dict.fromkeys(counts, 0)
+    for _ in slots:
+        gains[min(counts, key=lambda group: counts[group] + gains[group])] += 1
+    return dict(zip(slots, [group for group, gain in gains.items() for _ in range(gain)], strict=True))
+
+
+def _check_group(group: int, groups: Sequence[int]) -> None:
+    if group not in groups:
+        raise wrong(f"there is no group {group}. The groups are {', '.join(map(str, groups))}")
+
+
+def steps_of(groups: Mapping[int, Group], planner: Planner, fixed: Collection[int] = ()) -> list[Step]:
+    """Return what a planner wants to do with the present slots."""
+    ranges = newest_ranges([group.map for group in groups.values()])
+    owners = [each.group for each in ranges for _ in range(each.first, each.last + 1)]
+    targets = sorted(planner(owners, list(groups), fixed).items())
+    joined = merged(SlotRange(slot, slot, target, epoch=owners[slot]) for slot, target in targets)
+    return [Step(each.first, each.last, each.epoch, each.group) for each in joined]
+
+
+def carry_out(
+    seed: Group, planner: Planner, pause_ms: int, show: Callable[[list[Step]], None]
+) -> tuple[list[Step], list[int]]:
+    """Move slots until the planner is content. Return all plans, and the slots that were too large."""
+    done: list[Step] = []
+    skipped: set[int] = set()
+    groups = all_groups(seed)
+    steps_of(groups, planner)  # Its errors come before a wait.
+    if replaced := [number for number, group in groups.items() if group.about.is_replaced]:
+        raise wrong(f"group {replaced[0]} was restored or recovered. Run `respraft shard repair` first")
+    groups = watch(groups, "Finishing an earlier plan")
+    for _ in range(ROUNDS_MAX):
+        steps = steps_of(groups, planner, skipped)
+        if not steps:
+            break
+        show(steps)
+        done += steps
+        sources = sorted({step.source for step in steps})
+        for source in sources:
+            ranges = tuple(SlotRange(s.first, s.last, s.target) for s in steps if s.source == source)
+            send(groups[source].server, "PLAN", Plan(ranges, pause_ms), outcome="Repeat this command")
+        groups = watch(_again(groups), "Moving slots")
+        left_out = {slot for source in sources for slot in groups[source].map.plan.skipped} - skipped
+        if not left_out:
+            if steps_of(groups, planner, skipped):
+                raise Failed("the plan was cancelled or replaced before its end")
+            break
+        skipped |= left_out
+    return done, sorted(skipped)
+
+
+def watch(groups: dict[int, Group], title: str) -> dict[int, Group]:
+    """Wait until all groups are idle, and return them. Raises Failed."""
+    left, changed_s = _slots_left(groups), time.monotonic()
+    if all(group.is_idle for group in groups.values()):
+        return groups
+    try:
+        with counted(title, left) as advance:
+            while not all(group.is_idle for group in groups.values()):
+                time.sleep(POLL_S)
+                groups = _again(groups)
+                before, left = left, _slots_left(groups)
+                advance(before - left)
+                reasons = [group.map.plan.obstacle for group in groups.values() if not group.is_idle]
+                if left != before or not any(reasons):
+                    changed_s = time.monotonic()
+                elif time.monotonic() - changed_s > STUCK_S:
+                    raise Failed(f"{plural(left, 'slot')} cannot move: {max(reasons)}. {GOES_ON}")
+    except KeyboardInterrupt:
+        raise Failed(f"stopped. {GOES_ON}") from None
+    except ServerFailed as error:
+        raise Failed(f"{error}. {GOES_ON}") from error
+    return groups
+
+
+def cancel(seed: Group) -> int:
+    """Drop the plans of all groups that answer. Return how many slots they had."""
+    groups: dict[int, Group] = {}
+    failures = []
+    for number in seed.map.groups():
+        try:
+            groups[number] = ask_group(seed, seed.map.cards[number])
+            send(groups[number].server, "PLAN", Plan(), outcome="Repeat this command")
+        except ServerFailed as error:
+            failures.append(f"group {number} does not answer: {error}")
+    if failures:
+        raise Failed(f"{'; '.join(failures)}. The plans of the other groups were cancelled")
+    return _slots_left(groups)
+
+
+def _again(groups: Mapping[int, Group]) -> dict[int, Group]:
+    return all_groups(groups[FIRST_GROUP])
+
+
+def _slots_left(groups: Mapping[int, Group]) -> int:
+    return sum([each.last + 1 - each.first for group in groups.values() for each in group.map.plan.ranges])

@@ -1,0 +1,178 @@
+"""Slots move between real groups while clients work, and nothing is lost, repeated or out of order."""
+
+import json
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+import redis
+
+from respraft.cli.main import main
+from respraft.keyspace.slots import slot_of
+from tests.integration import wire
+from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
+from tests.integration.ports import LOOPBACK
+
+
+@pytest.fixture
+def shard(capsys):
+    def run(*words, code=0):
+        assert main(["shard", *map(str, words), "--json"]) == code, capsys.readouterr()
+        return json.loads(capsys.readouterr().out)
+
+    return run
+
+
+@pytest.fixture
+def pair(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        yield groups.start().create("0-16383", "none")
+
+
+@contextmanager
+def working(*jobs):
+    """Call each job again and again, with the number of its call, until the block has ended."""
+    done = threading.Event()
+
+    def repeat(job):
+        calls = 0
+        while not done.is_set() or not calls:
+            calls += 1
+            job(calls)
+
+    with ThreadPoolExecutor(len(jobs)) as threads:
+        futures = [threads.submit(repeat, job) for job in jobs]
+        try:
+            yield
+        finally:
+            done.set()
+        for future in futures:
+            future.result()
+
+
+def test_a_cluster_grows_in_place_and_shrinks_while_clients_work(tmp_path, shard):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, second, third = groups.start().addresses()
+        with groups[1].client(1) as plain:
+            plain.mset({f"key:{number}": number for number in range(12_000)})
+            plain.function_load("#!lua name=lib\nredis.register_function('one', function() return 1 end)")
+            assert plain.execute_command("RAFT.ONCE", "early", 1, "INCR", "a") == 1
+            plain.acl_setuser("ann")
+        shard("enable", first)
+        assert [shard("add", first, new)["group"] for new in (second, third, third)] == [2, 3, 3]
+        client, tokens, counts = redis.RedisCluster(LOOPBACK, groups.port(1)), {}, {}
+
+        def count(call):
+            key = f"count:{call % 300}"
+            counts[key] = counts.get(key, 0) + 1
+            assert client.execute_command("RAFT.ONCE", "counter", call, "INCR", key) == counts[key]
+
+        def lock(call):
+            key = f"lock:{call % 300}"
+            client.set(key, call, px=600_000)
+            token = client.execute_command("RAFT.REVISION", key)
+            assert token > tokens.get(key, 0)
+            tokens[key] = token
+
+        with client:
+            with working(count, lock):
+                assert len(shard("rebalance", first)["moves"]) == 2
+                shard("drain", first, 3)
+                shard("remove", first, 3)
+                shard("drain", second, 1)
+            assert {key: client.execute_command("RAFT.REVISION", key) for key in tokens} == tokens
+        with groups[2].client(1) as plain:
+            assert plain.dbsize() == 12_001 + len(tokens) + len(counts)
+            assert plain.execute_command("RAFT.ONCE", "early", 1, "INCR", "a") == 1
+            assert (plain.fcall("one", 0), plain.acl_users()) == (1, ["ann", "default"])
+        with groups[1].client(1) as plain:
+            assert plain.dbsize() == 0
+        assert [(g["group"], g["slots"]) for g in shard("status", first)["groups"]] == [
+            (1, ""),
+            (2, "0-16383"),
+        ]
+
+
+def test_a_pipeline_keeps_its_order_while_its_slot_moves_back_and_forth(pair, shard):
+    first, key = pair.addresses()[0], "list"
+    with pair[1].client(1) as client:
+        client.rpush(key, *[0] * 3000)
+    pushed = [0] * 3000
+
+    def push(call):
+        with socket.create_connection((LOOPBACK, pair.port(1)), 60) as stream:
+            client, numbers = wire.Connection(stream), range(20 * call, 20 * call + 20)
+            lines = [f"MULTI | RPUSH {key} {n} | EXEC | RPUSH b {n} | LINDEX b -1" for n in numbers]
+            client.send(" | ".join(lines))
+            for number in numbers:
+                *_, done, _, last = [client.read() for _ in range(5)]
+                assert last == b"%d" % number
+                if isinstance(done, list):
+                    pushed.append(number)
+                    assert done == [len(pushed)]
+                else:
+                    assert "MOVED" in done or "EXECABORT" in done
+
+    with working(push):
+        for target in (2, 1) * 4:
+            shard("move", first, "--slots", slot_of(key.encode()), "--to", target, "--max-pause", 0)
+    with pair[1].client(1) as client:
+        assert list(map(int, client.lrange(key, 0, -1))) == pushed
+
+
+def test_waiting_clients_are_told_when_their_slot_leaves(pair, shard):
+    slot = slot_of(b"a")
+    streams = [socket.create_connection((LOOPBACK, pair.port(1)), 60) for _ in range(4)]
+    blocked, subscriber, caching, feed = map(wire.Connection, streams)
+    blocked.send("BLPOP a 0")
+    subscriber.send("SSUBSCRIBE a")
+    caching.send("HELLO 3 | CLIENT TRACKING ON | GET a")
+    feed.send("RAFT.WATCH *")
+    for client in (subscriber, caching, caching, caching, feed):
+        client.read()
+    with pair[1].client(1) as client:
+        eventually(lambda: client.info("clients")["blocked_clients"] == 1)
+    shard("move", pair.addresses()[0], "--slots", slot, "--to", 2)
+    assert f"MOVED {slot} {pair.addresses()[1]}" in blocked.read()
+    assert subscriber.read() == [b"sunsubscribe", b"a", 0]
+    assert "invalidate" in str(caching.read())
+    assert f"[b'slots-given', 0, b'{slot}-{slot}']" in str(feed.read())
+    for stream in streams:
+        stream.close()
+
+
+def test_a_large_slot_is_left_out_and_named_until_the_pause_is_allowed(pair, shard):
+    first, slot = pair.addresses()[0], slot_of(b"a")
+    with pair[1].client(1) as client:
+        client.sadd("a", *range(30_000))
+    assert shard("rebalance", first)["skipped"] == [slot]
+    assert [each["slot_count"] for each in shard("status", first)["groups"]] == [8192, 8192]
+    assert shard("drain", first, 1, code=1)["skipped"] == [slot]
+    assert "has slots" in shard("remove", first, 2, code=2)["error"]
+    assert shard("drain", first, 1, "--max-pause", 0)["skipped"] == []
+    with pair[2].client(1) as client:
+        assert client.scard("a") == 30_000 and client.sismember("a", 29_999)
+
+
+def test_a_plan_outlives_its_program_and_the_leaders_of_both_groups(tmp_path, shard):
+    with Sharded(tmp_path) as groups:
+        groups.start().create("0-16383", "none")
+        with groups[1].client(1) as client:
+            pipeline = client.pipeline(transaction=False)
+            for number in range(20_000):
+                pipeline.set(f"key:{number}", number)
+            pipeline.execute()
+            client.execute_command(
+                "RAFT.SHARD", "PLAN", '{"ranges": [{"first": 0, "last": 16383, "group": 2}]}'
+            )
+            for number, keys in ((1, 18_000), (2, 12_000)):
+                survivor = groups[1].followers()[0]
+                with groups[1].client(survivor) as source:
+                    eventually(lambda keys=keys, source=source: source.dbsize() < keys)
+                groups[number].kill(groups[number].leader())
+        shard("drain", groups.addresses()[0], 1)
+        with groups[2].client(groups[2].leader()) as client:
+            assert client.dbsize() == 20_000 and client.get("key:777") == b"777"
