@@ -1,6 +1,7 @@
-# Alerting rules for Prometheus. A job may have any name, and other targets too. The nodes with the same `job` and
-# `namespace` are one cluster. `critical`: the cluster does not serve clients, or soon will not. `warning`: look at it
-# today. Each description says what to do. `make generate` copies the descriptions into docs/monitoring.md.
+# Alerting rules for Prometheus. A job may have any name, and other targets too. The nodes with the same `job`,
+# `namespace` and `group` are one Raft cluster. Only the targets of a sharded cluster need `group` (prometheus.yml).
+# `critical`: the cluster does not serve clients, or soon will not. `warning`: look at it today. Each description says
+# what to do. `make generate` copies the descriptions into docs/monitoring.md.
 groups:
   - name: respraft
     rules:
@@ -21,40 +22,40 @@ groups:
       # Exists while all members of a cluster answer and know a leader.
       - record: respraft:complete
         expr: >-
-          count by (job, namespace) (respraft:serving) == max by (job, namespace) (respraft_members and respraft:serving)
+          count by (job, namespace, group) (respraft:serving) == max by (job, namespace, group) (respraft_members and respraft:serving)
 
       # 1: the node says that it was removed, or its cluster is complete without it. 0: it takes part. Absent: unknown.
       - record: respraft:removal
         expr: >-
-          group by (job, namespace, instance) (respraft_is_removed == 1)
-          or group by (job, namespace, instance) (respraft:serving) * 0
-          or group by (job, namespace, instance) (
-          (respraft:up unless respraft_members == 0) and on (job, namespace) respraft:complete)
+          group by (job, namespace, group, instance) (respraft_is_removed == 1)
+          or group by (job, namespace, group, instance) (respraft:serving) * 0
+          or group by (job, namespace, group, instance) (
+          (respraft:up unless respraft_members == 0) and on (job, namespace, group) respraft:complete)
 
       - record: respraft:removed
         expr: last_over_time(respraft:removal[3d]) == 1
 
       - alert: RespraftNoLeader
-        expr: max by (job, namespace) (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
+        expr: max by (job, namespace, group) (respraft_has_leader unless on (job, namespace, instance) respraft:removed) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no node knows a leader"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: no node knows a leader"
           description: >-
             All writes fail, and all reads except stale ones (READONLY). A majority of the nodes is down, or they cannot
             reach each other. Check which nodes are up, and look at respraft_peer_connected.
 
       - alert: RespraftQuorumLost
         expr: >-
-          sum by (job, namespace) (
+          sum by (job, namespace, group) (
           respraft:up unless respraft_is_learner == 1 unless respraft_members == 0
           unless on (job, namespace, instance) respraft:removed)
-          <= (max by (job, namespace) (respraft_voters unless on (job, namespace, instance) respraft:removed)
-          or count by (job, namespace) (respraft:up unless on (job, namespace, instance) respraft:removed)) / 2
+          <= (max by (job, namespace, group) (respraft_voters unless on (job, namespace, instance) respraft:removed)
+          or count by (job, namespace, group) (respraft:up unless on (job, namespace, instance) respraft:removed)) / 2
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: no majority of the nodes is up, only {{ $value }}"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: no majority of the nodes is up, only {{ $value }}"
           description: Start the other nodes again, with their data directories.
 
       - alert: RespraftNodeDown
@@ -78,56 +79,56 @@ groups:
             cluster. Check its network, and look at RAFT.STATUS.
 
       - alert: RespraftMembershipChangeStuck
-        expr: max by (job, namespace) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
+        expr: max by (job, namespace, group) (respraft_membership_changing unless on (job, namespace, instance) respraft:removed) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a membership change has been running for 10 minutes"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a membership change has been running for 10 minutes"
           description: >-
             No other change is possible until it is complete. RAFT.NODE LIST shows which node has not caught up. Start
             that node, or cancel the change with RAFT.NODE REMOVE.
 
       - alert: RespraftManyLeaderChanges
-        expr: max by (job, namespace) (increase(respraft_leader_changes_total[15m])) >= 4
+        expr: max by (job, namespace, group) (increase(respraft_leader_changes_total[15m])) >= 4
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: {{ $value | printf \"%.0f\" }} leader changes in 15 minutes"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: {{ $value | printf \"%.0f\" }} leader changes in 15 minutes"
           description: >-
             Compare round trip times, fsync times and event loop lag with raft.election_timeout_ms. One of them is too
             long.
 
       - alert: RespraftWritesLost
-        expr: sum by (job, namespace) (rate(respraft_proposals_total{outcome="lost"}[5m])) > 0
+        expr: sum by (job, namespace, group) (rate(respraft_proposals_total{outcome="lost"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: clients get TIMEOUT, and do not know the outcome of their writes"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: clients get TIMEOUT, and do not know the outcome of their writes"
           description: >-
             Commits take longer than client.request_timeout_ms. Look at the fsync times and the connections between
             the nodes.
 
       - alert: RespraftWritesRefused
-        expr: sum by (job, namespace) (rate(respraft_proposals_total{outcome="refused"}[5m])) > 0
+        expr: sum by (job, namespace, group) (rate(respraft_proposals_total{outcome="refused"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: writes are refused"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: writes are refused"
           description: >-
             There was no leader for longer than client.park_ms, long commands have held up the writes, or clients send
             more than the nodes can take (client.in_flight_bytes_hard_max).
 
       - alert: RespraftWritesBlocked
-        expr: max by (job, namespace, cause) (respraft_writes_blocked) == 1
+        expr: max by (job, namespace, group, cause) (respraft_writes_blocked) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: writes are refused or held ({{ $labels.cause }})"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: writes are refused or held ({{ $labels.cause }})"
           description: >-
             `respraft status` names the node. With disk_full, commands that add data get OOM: make room on its disk, or
             delete keys. With client_pause, the writes of its clients wait: send it CLIENT UNPAUSE.
 
       - alert: RespraftSlowWrites
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_command_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -136,7 +137,7 @@ groups:
             Look for the cause in the dashboard: fsync times, apply times, round trip times and event loop lag.
 
       - alert: RespraftSlowCommands
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, family, le) (rate(respraft_execution_seconds_bucket[5m]))) > 0.01
+        expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, family, le) (rate(respraft_execution_seconds_bucket[5m]))) > 0.01
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -146,25 +147,25 @@ groups:
             in parts, and let scripts do less at once.
 
       - alert: RespraftLongCommand
-        expr: max by (job, namespace, kind, command) (respraft_long_command_age_seconds) > 5
+        expr: max by (job, namespace, group, kind, command) (respraft_long_command_age_seconds) > 5
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: the long {{ $labels.kind }} {{ $labels.command }} has been running for over 5 s"
           description: >-
             During a long write, other writes get BUSY. A long read holds up nobody. RAFT.KILL ends the command and undoes
             it. See `docs/long-commands.md`.
 
       - alert: RespraftLongCommandsFail
-        expr: max by (job, namespace, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
+        expr: max by (job, namespace, group, outcome) (increase(respraft_long_commands_total{outcome=~"timed_out|out_of_memory|worker_died"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a long command was stopped ({{ $labels.outcome }})"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a long command was stopped ({{ $labels.outcome }})"
           description: >-
             It has changed nothing, so a retry may fail again. SLOWLOG GET shows the command. Split it, or allow it more
             time or memory. See `docs/long-commands.md`.
 
       - alert: RespraftSlowFsync
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_log_fsync_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -192,11 +193,11 @@ groups:
             data, or give the node a larger disk.
 
       - alert: RespraftLargeCollection
-        expr: max by (job, namespace) (respraft_large_collections) > 0
+        expr: max by (job, namespace, group) (respraft_large_collections) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has {{ $value }} unusually large collections"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }} has {{ $value }} unusually large collections"
           description: >-
             RAFT.EVENTS and the logs of the nodes name them. Perhaps a queue has no consumer, or nothing trims old
             elements. If a collection should be so large, raise client.large_collection_elements and
@@ -222,11 +223,11 @@ groups:
             failure fewer. `respraft status` says what to do.
 
       - alert: RespraftUpgradeUnfinished
-        expr: max by (job, namespace) (respraft_feature_level{kind="supported"}) - max by (job, namespace) (respraft_feature_level{kind="used"}) > 0
+        expr: max by (job, namespace, group) (respraft_feature_level{kind="supported"}) - max by (job, namespace, group) (respraft_feature_level{kind="used"}) > 0
         for: 6h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: an upgrade has been unfinished for 6 hours"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: an upgrade has been unfinished for 6 hours"
           description: >-
             A member is down or runs an older release, so new commands and fixes are not in effect. `respraft status`
             shows the version of each node.
@@ -242,10 +243,10 @@ groups:
             raft.keep_bytes_max meanwhile.
 
       - alert: RespraftDataDiffers
-        expr: max by (job, namespace) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0
+        expr: max by (job, namespace, group) (increase(respraft_state_comparisons_total{outcome="different"}[2h]) + ignoring (outcome) increase(respraft_fingerprint_mismatches_total[2h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: the nodes have different data"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: the nodes have different data"
           description: >-
             The logs say which node has wrong data. This node serves no clients until it has copied the data of the
             leader, which it does by itself. Check the memory and the disk of its host. If they are sound, report a
@@ -261,10 +262,10 @@ groups:
             RAFT.EVENTS on this node names the command, and its log has a traceback. Report both.
 
       - alert: RespraftItemCannotBeLoaded
-        expr: max by (job, namespace) (respraft_unloadable_items) > 0
+        expr: max by (job, namespace, group) (respraft_unloadable_items) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }}: a stored user, setting or function library cannot be loaded"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: a stored user, setting or function library cannot be loaded"
           description: >-
             Only this item is affected. RAFT.EVENTS names it. Set it again, or delete it.
 
@@ -297,7 +298,7 @@ groups:
             The clients of the node wait. It replays its log after a start, or its CPU is too slow for the load.
 
       - alert: RespraftEventLoopLag
-        expr: histogram_quantile(0.99, sum by (job, namespace, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (job, namespace, group, instance, le) (rate(respraft_loop_lag_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -342,12 +343,36 @@ groups:
 
       - alert: RespraftGroupSilent
         expr: >-
-          min by (job, namespace, group) ((respraft_shard_ready_nodes and respraft_shard_own == 0) and respraft_shard_slots > 0) == 0
+          min by (job, namespace, group, of_group) ((respraft_shard_ready_nodes and respraft_shard_own == 0) and respraft_shard_slots > 0) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} gets no answer from group {{ $labels.group }}"
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }} gets no answer from group {{ $labels.of_group }}"
           description: The slots of that group may be unavailable. `respraft shard status` says what is wrong.
+
+      # A node that is cut off may still have a move or a plan that has ended.
+      - alert: RespraftMoveStuck
+        expr: >-
+          max by (job, namespace, group, phase, source, target, slots) (
+          respraft_shard_move_age_seconds and on (job, namespace, instance) respraft:serving) > 60
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.job }}: the move of slots {{ $labels.slots }} from group {{ $labels.source }} to group
+            {{ $labels.target }} is stuck ({{ $labels.phase }})
+          description: >-
+            Its slots may be unavailable. Both groups need a leader and must reach each other: see
+            `respraft shard status`. The move then ends by itself.
+
+      - alert: RespraftPlanStalled
+        expr: >-
+          max by (job, namespace, group) (
+          respraft_shard_planned_slots and changes(respraft_shard_planned_slots[5m]) == 0 and respraft:serving) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}{{ with $labels.group }} group {{ . }}{{ end }}: {{ $value }} slots wait for their move"
+          description: "`respraft shard status` says why. Remove the cause, or run `respraft shard cancel`."
 
       - alert: RespraftMessagesDropped
         expr: increase(respraft_shard_dropped_messages_total[10m]) > 0

@@ -97,6 +97,10 @@ class Move(msgspec.Struct, frozen=True):
     reference: bytes = b""
     """Of the large value whose record is not unpacked yet."""
 
+    def age_s(self, unix_ms: int) -> float:
+        """Return the time since FREEZE. The purge after `shard repair` has none."""
+        return max(0, unix_ms - self.began_ms) / 1000 if self.began_ms else 0.0
+
 
 class Plan(msgspec.Struct, frozen=True):
     """The slots that a group is to give away."""
@@ -110,6 +114,10 @@ class Plan(msgspec.Struct, frozen=True):
     """Why it does not advance."""
     paused_ms: int = 0
     """No move begins before this time of the log."""
+
+    def count_slots(self) -> int:
+        """Return how many slots are left."""
+        return sum([each.last + 1 - each.first for each in self.ranges])
 
     def without(self, first: int, last: int) -> "Plan":
         """Return the plan without a range."""

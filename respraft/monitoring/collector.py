@@ -12,6 +12,7 @@ from respraft.engine.catalog.definition import Definition
 from respraft.engine.catalog.documentation import group
 from respraft.engine.command_stats import BUCKETS, Usage
 from respraft.engine.long.commands import OUTCOMES, READ, WRITE
+from respraft.keyspace.shard_map import Phase, ShardMap
 from respraft.monitoring.large_keys import LargeKeyMonitor
 from respraft.peer.failure import Cause
 from respraft.peer.interface import PeerStatus
@@ -21,6 +22,7 @@ from respraft.replica.status import ReplicaStatus
 from respraft.server.server import Server
 from respraft.server.stats import metrics
 from respraft.server.stats.disk import free_bytes_of
+from respraft.server.stats.errorstats import LASTING
 from respraft.server.stats.histograms import Buckets
 from respraft.server.stats.node_view import HOST_PROBLEMS, NodeView
 from respraft.server.stats.status import Counters, long_commands_of, size_of
@@ -33,6 +35,9 @@ _SHOWN: Final = range(1, 22, 2)
 time on the event loop, which writes the metrics."""
 
 assert _SHOWN[-1] < BUCKETS
+
+SLOW_MOVE_S: Final = 10.0
+"""Only an older move has its slots in a label. Otherwise each scrape of a rebalance would add a series."""
 
 
 class GroupTimes:
@@ -193,6 +198,23 @@ class Collector:
             metrics.SHARD_OWN.labels(str(number)).set(number == slots.group)
             metrics.SHARD_SLOTS.labels(str(number)).set(slots.map.count_slots(number))
             metrics.SHARD_READY_NODES.labels(str(number)).set(slots.map.count_ready(number))
+        self._set_moves(slots.map)
+
+    def _set_moves(self, known: ShardMap) -> None:
+        stats, move = self._server.stats, known.move
+        metrics.SHARD_PLANNED_SLOTS.set(known.plan.count_slots())
+        for verdict in (Phase.GIVEN, Phase.CANCELLED):  # So that rate() counts the first one.
+            metrics.SHARD_MOVES.labels(verdict.value)
+        for code in LASTING:
+            self._raise(metrics.SHARD_COMMANDS.labels(code.lower()), stats.errors.since_start(code))
+        self._raise(metrics.SHARD_COMMANDS.labels("waited"), self._server.held.commands)
+        metrics.SHARD_MOVE_AGE_SECONDS.clear()
+        if move is not None:
+            age_s = move.age_s(stats.wall_ms())
+            slots = f"{move.first}-{move.last}" if age_s >= SLOW_MOVE_S else ""
+            metrics.SHARD_MOVE_AGE_SECONDS.labels(move.phase.value, move.source, move.target, slots).set(
+                age_s
+            )
 
     def _set_storage(self) -> None:
         server = self._server

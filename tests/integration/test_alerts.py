@@ -79,7 +79,7 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_
     with prometheus(cluster, tmp_path / "prometheus") as monitor:
         expressions = [*of_panels, *expressions_of_the_alerts()]
         of_long_commands = [each for each in expressions if "long_command_age" in each]
-        optional = re.compile("certificate_expiry|shard_ready_nodes")  # See test_tls.py and test_sharding.py.
+        optional = re.compile("certificate_expiry|_shard_")  # See test_tls.py and test_move_monitoring.py.
         for expression in [e for e in expressions if e not in of_long_commands and not optional.search(e)]:
             eventually(partial(has_data, monitor, expression), what=f"data for {expression}")
         with cluster.wait_for_features().client(1) as client:  # Those exist only while one runs.
@@ -92,5 +92,5 @@ def test_panels_and_alerts_have_data_of_a_healthy_cluster(cluster: Cluster, tmp_
 def has_data(monitor: Prometheus, expression: str) -> bool:
     """Tell whether an expression without its condition has series. Variables of the dashboard mean all."""
     expression = CONDITION.sub("", expression).replace("$__rate_interval", "1m")
-    expression = re.sub(r"\$(job|instance)\b", ".*", expression)
+    expression = re.sub(r"\$(job|group|instance)\b", ".*", expression)
     return bool(monitor.query(expression))

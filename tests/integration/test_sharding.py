@@ -123,7 +123,7 @@ def test_status_and_metrics_show_all_groups(sharded, capsys):
         ("0-8191", True, 2),
         ("8192-16383", True, 2),
     ]
-    eventually(lambda: 'respraft_shard_ready_nodes{group="1"} 2.0' in sharded[2].http(2, "/metrics")[1])
+    eventually(lambda: 'respraft_shard_ready_nodes{of_group="1"} 2.0' in sharded[2].http(2, "/metrics")[1])
     assert main(["bench", sharded.addresses()[0]]) == 2
     assert "sharded" in capsys.readouterr().err
 
@@ -145,7 +145,7 @@ def test_without_group_1_the_others_serve_and_learn_of_each_others_leaders(tmp_p
             with pytest.raises(redis.ResponseError, match=r"group 1 keeps the users.*Nothing was changed"):
                 client.acl_setuser("ann")
             eventually(
-                lambda: 'respraft_shard_ready_nodes{group="1"} 0.0' in groups[3].http(1, "/metrics")[1]
+                lambda: 'respraft_shard_ready_nodes{of_group="1"} 0.0' in groups[3].http(1, "/metrics")[1]
             )
             assert client.execute_command("CLUSTER", "INFO")
 

@@ -80,3 +80,36 @@ tests:
               description: >-
                 All writes fail, and all reads except stale ones (READONLY). A majority of the nodes is down, or they cannot
                 reach each other. Check which nodes are up, and look at respraft_peer_connected.
+
+  - name: group 1 is stuck in a move, group 2 advances, and a node of it that is cut off has an old map
+    interval: 1m
+    input_series:
+      - {series: 'respraft_has_leader{job="kv", group="1", instance="a"}', values: "1x20"}
+      - {series: 'respraft_has_leader{job="kv", group="2", instance="b"}', values: "1x20"}
+      - {series: 'respraft_has_leader{job="kv", group="2", instance="c"}', values: "0x20"}
+      - {series: 'respraft_shard_planned_slots{job="kv", group="1", instance="a"}', values: "500x20"}
+      - {series: 'respraft_shard_planned_slots{job="kv", group="2", instance="b"}', values: "500-1x20"}
+      - {series: 'respraft_shard_planned_slots{job="kv", group="2", instance="c"}', values: "500x20"}
+      - series: 'respraft_shard_move_age_seconds{job="kv", group="1", instance="a", phase="given", source="1", target="3", slots="7-9"}'
+        values: "10+60x20"
+      - series: 'respraft_shard_move_age_seconds{job="kv", group="2", instance="c", phase="frozen", source="2", target="4", slots="0-1"}'
+        values: "10+60x20"
+    alert_rule_test:
+      - {eval_time: 30s, alertname: RespraftMoveStuck, exp_alerts: []}
+      - {eval_time: 9m, alertname: RespraftPlanStalled, exp_alerts: []}
+      - eval_time: 1m
+        alertname: RespraftMoveStuck
+        exp_alerts:
+          - exp_labels: {job: kv, group: "1", phase: given, source: "1", target: "3", slots: 7-9, severity: critical}
+            exp_annotations:
+              summary: "kv: the move of slots 7-9 from group 1 to group 3 is stuck (given)"
+              description: >-
+                Its slots may be unavailable. Both groups need a leader and must reach each other: see
+                `respraft shard status`. The move then ends by itself.
+      - eval_time: 16m
+        alertname: RespraftPlanStalled
+        exp_alerts:
+          - exp_labels: {job: kv, group: "1", severity: warning}
+            exp_annotations:
+              summary: "kv group 1: 500 slots wait for their move"
+              description: "`respraft shard status` says why. Remove the cause, or run `respraft shard cancel`."

@@ -66,17 +66,17 @@ SITUATIONS: Final = (
 )
 
 
-def series_of(job: str, histories: str, namespace: str) -> Iterator[dict[str, str]]:
-    for instance, history in zip("abcdefg", histories.split(), strict=False):
+def series_of(job: str, histories: str, labels: str, instances: str) -> Iterator[dict[str, str]]:
+    for instance, history in zip(instances, histories.split(), strict=False):
         for place, metric in enumerate(METRICS):
             values = [STATES[letter][place] for letter in history for _ in range(MINUTES)]
             yield {
-                "series": f'{metric}{{job="{job}", namespace="{namespace}", instance="{instance}"}}',
+                "series": f'{metric}{{job="{job}", {labels}, instance="{instance}"}}',
                 "values": " ".join("stale" if value is None else str(value) for value in values),
             }
 
 
-def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int) -> dict[str, Any]:
+def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int, label: str) -> dict[str, Any]:
     end = f"{len(histories.partition(' ')[0]) * MINUTES - 1}m"
     [panel] = [each["targets"][0]["expr"] for each in panels() if each["title"] == "Nodes up"]
     firing = [
@@ -86,13 +86,16 @@ def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int) ->
         'count by (alertname, instance) (ALERTS{alertstate="firing"})': [
             {"labels": re.sub(r', instance=""', "", labels), "value": 1} for labels in firing
         ],
-        panel.replace("$job", job): [{"labels": "{}", "value": nodes_up + 3}],
+        panel.replace("$job", job).replace("$group", ".*"): [{"labels": "{}", "value": nodes_up + 3}],
     }
     return {
         "name": f"{job}: {histories}",
         "interval": "1m",
-        # A sound cluster in another namespace of the job hides nothing.
-        "input_series": [*series_of(job, histories, "one"), *series_of(job, "3333 3333 3333", "two")],
+        # A sound cluster in another namespace or group of the job hides nothing.
+        "input_series": [
+            *series_of(job, histories, f'{label}="1"', "abcdefg"),
+            *series_of(job, "3333 3333 3333", f'{label}="2"', "abc" if label == "namespace" else "xyz"),
+        ],
         "promql_expr_test": [
             {"expr": expression, "eval_time": end, "exp_samples": samples}
             for expression, samples in expected.items()
@@ -100,8 +103,9 @@ def promtool_test(job: str, histories: str, alerts: list[str], nodes_up: int) ->
     }
 
 
-def test_each_situation_has_its_alerts(tmp_path: Path) -> None:
-    tests = [promtool_test(*situation) for situation in SITUATIONS]
+@pytest.mark.parametrize("label", ["namespace", "group"])
+def test_each_situation_has_its_alerts(tmp_path: Path, label: str) -> None:
+    tests = [promtool_test(*situation, label) for situation in SITUATIONS]
     file = tmp_path / "tests.yml"
     file.write_text(json.dumps({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)

@@ -17,7 +17,7 @@ DASHBOARD: Final = PROJECT / "grafana/dashboards/respraft.json"
 ALERTS: Final = PROJECT / "conf/alerts.yml"
 
 OF_THE_SCRAPE: Final = {"up"}  # Prometheus adds these.
-LABELS_OF_THE_SCRAPE: Final = {"job", "namespace", "instance"}
+LABELS_OF_THE_SCRAPE: Final = {"job", "namespace", "group", "instance"}
 
 
 def exposed_names() -> set[str]:
@@ -35,6 +35,9 @@ def exposed_names() -> set[str]:
     metrics.EXECUTION_SECONDS.set({"string": ([("0.001", 1.0), ("+Inf", 1.0)], 0.001)})
     for gauge in (metrics.SHARD_OWN, metrics.SHARD_SLOTS, metrics.SHARD_READY_NODES):
         gauge.labels("1").set(1)
+    metrics.SHARD_MOVE_AGE_SECONDS.labels("frozen", "1", "2", "0-9").set(0)
+    metrics.SHARD_MOVES.labels("given").inc(0)
+    metrics.SHARD_COMMANDS.labels("moved").inc(0)
     for counter in (metrics.PEER_SENT_BYTES, metrics.PEER_RECEIVED_BYTES, metrics.PEER_DROPPED):
         counter.labels("2").inc(0)
     return {sample.name for family in metrics.REGISTRY.collect() for sample in family.samples}

@@ -16,6 +16,8 @@ class HeldClients(EffectReceiver):
         self._loop = loop
         self._effects = effects
         self._waiting: dict[Deferred, asyncio.TimerHandle] = {}
+        self.commands = 0
+        """How many have begun to wait. Those behind them in a pipeline do not count."""
 
     def wait(self, seconds: float) -> Deferred:
         """Return a reply that comes when the map has changed, or after so long."""

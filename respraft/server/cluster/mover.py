@@ -14,6 +14,7 @@ from respraft.commands.moves import Offer, Piece, checksum_with
 from respraft.keyspace.shard_map import Move, Phase, ShardMap
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster.directory import MOVER, Host
+from respraft.server.stats import metrics
 
 IDLE_S: Final = 1.0
 RETRY_S: Final = 0.2
@@ -72,6 +73,7 @@ class Mover:
                     move.target, "TAKE" if move.phase is Phase.GIVEN else "DROP", msgpack.encode(move)
                 )
             await self._own("END", move.number)
+            metrics.SHARD_MOVES.labels(move.phase.value).inc()
         return True
 
     async def _begin(self, present: ShardMap) -> bool:

@@ -430,6 +430,7 @@ class ClientConnection(ClientSocket):
         server = self._server
         if self._held_ms is None:
             self._held_ms = server.now_ms
+            server.held.commands += 1
         left_ms = self._held_ms + server.config.client.park_ms - server.now_ms
         if left_ms <= 0 or self._ended:
             if len(self._queue.commands) <= 1:  # Otherwise the rest of its pipeline must not wait again.

@@ -15,11 +15,15 @@ CODES_MAX: Final = 128
 CODE_CHARACTERS_MAX: Final = 128
 """So do longer codes."""
 
+LASTING: Final = ("MOVED", "TRYAGAIN")
+"""The metrics count these too, and CONFIG RESETSTAT must not lower a metric."""
+
 
 class ErrorCounts:
     def __init__(self) -> None:
         self.total = 0
         self._codes: dict[str, int] = {}
+        self._forgotten = dict.fromkeys(LASTING, 0)
 
     def count(self, replies: Sequence[Reply], data: bytes) -> None:
         """Count the errors among replies.
@@ -38,8 +42,13 @@ class ErrorCounts:
         """Return how often there was each code, in alphabetical order."""
         return dict(sorted(self._codes.items()))
 
+    def since_start(self, code: str) -> int:
+        """Return how often there was a code of `LASTING`, whatever was reset."""
+        return self._forgotten[code] + self._codes.get(code, 0)
+
     def reset(self) -> None:
         """Forget all errors."""
+        self._forgotten = {code: self.since_start(code) for code in LASTING}
         self.total = 0
         self._codes = {}
 

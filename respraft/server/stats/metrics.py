@@ -458,14 +458,36 @@ PEER_ROUND_TRIP_SECONDS: Final = Gauge(
 SHARD_OWN: Final = Gauge(
     "respraft_shard_own",
     "1 for the group of this node, 0 for the other groups. Only a sharded cluster has these metrics.",
-    ["group"],
+    ["of_group"],  # `group` is a label of the target, like `job`.
     registry=REGISTRY,
 )
-SHARD_SLOTS: Final = Gauge("respraft_shard_slots", "Hash slots of a group.", ["group"], registry=REGISTRY)
+SHARD_SLOTS: Final = Gauge("respraft_shard_slots", "Hash slots of a group.", ["of_group"], registry=REGISTRY)
 SHARD_READY_NODES: Final = Gauge(
     "respraft_shard_ready_nodes",
     "Nodes of a group that serve clients, as its leader says. 0: it does not answer this node's group.",
-    ["group"],
+    ["of_group"],
+    registry=REGISTRY,
+)
+SHARD_MOVE_AGE_SECONDS: Final = Gauge(
+    "respraft_shard_move_age_seconds",
+    "Age of the open move of this node's group: 'frozen', 'cancelled', 'given' or 'purging' in its source, "
+    "'staged' or 'unpacking' in its target. Only a slow move has `slots`.",
+    ["phase", "source", "target", "slots"],
+    registry=REGISTRY,
+)
+SHARD_PLANNED_SLOTS: Final = Gauge(
+    "respraft_shard_planned_slots", "Slots that this node's group has yet to give away.", registry=REGISTRY
+)
+SHARD_MOVES: Final = Counter(
+    "respraft_shard_moves_total",
+    "Moves that this node has ended as the source's leader: 'given' or 'cancelled'.",
+    ["outcome"],
+    registry=REGISTRY,
+)
+SHARD_COMMANDS: Final = Counter(
+    "respraft_shard_commands_total",
+    "Commands that got MOVED ('moved'), 'waited' for a move, or got 'tryagain'.",
+    ["outcome"],
     registry=REGISTRY,
 )
 SHARD_DROPPED_MESSAGES: Final = Counter(

@@ -43,9 +43,11 @@ BARE_NAMES = {  # Numbers of things, positions and yes-or-no values have no unit
     "respraft_build_info",
     "respraft_shard_own",
     "respraft_shard_slots",
+    "respraft_shard_planned_slots",
     "respraft_shard_ready_nodes",
 }
-LABELS = {"cause", "command", "family", "group", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS = {"cause", "command", "family", "kind", "outcome", "part", "peer", "version", "le"}
+LABELS |= {"file", "of_group", "phase", "source", "target", "slots"}
 
 
 @pytest.fixture
