@@ -9,7 +9,7 @@ from msgspec import structs
 
 from respraft.cli import shard_members as members
 from respraft.cli import shard_moves as moves
-from respraft.cli import shard_status
+from respraft.cli import shard_status, shard_trial
 from respraft.cli.connect import reach, servers_of
 from respraft.cli.output import Failed, plural, print_json, print_table, say, warn
 from respraft.cli.progress import status
@@ -18,7 +18,7 @@ from respraft.cli.survey import at
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap
-from respraft.net.client import Connection, ServerError, fields_of, server_at
+from respraft.net.client import Connection, Server, ServerError, fields_of, server_at
 from respraft.net.url import parse_urls
 
 PAUSE_S_MAX: Final = 3600
@@ -78,7 +78,7 @@ def _enable(call: _Run) -> Document:
             "The cluster becomes group 1, with all slots. Commands with keys of several slots will fail."
         )
     if call.is_dry:
-        return {}
+        return {} if planned is None else _try_enabling(call, server)
     if planned is not None:
         send(server, "CREATE", planned)
     group = first_group([server])
@@ -86,6 +86,21 @@ def _enable(call: _Run) -> Document:
         moves.watch(all_groups(group), "Building the slot index")
     call.say("Let clients use Cluster mode before you move slots to other groups.")
     return call.groups_of(group.map)
+
+
+def _try_enabling(call: _Run, server: Server) -> Document:
+    seconds = call.arguments.seconds
+    if not 0 < seconds <= PAUSE_S_MAX:
+        raise ConfigError(f"--seconds is {seconds:g}; it must be above 0, and at most {PAUSE_S_MAX}")
+    with status("Watching the commands of clients"):
+        seen, refused = shard_trial.watch(server, seconds)
+    call.say(f"Of {plural(seen, 'command')} in {seconds:g} s, {refused.total()} would be refused.")
+    rows = [(name, reason, count) for (name, reason), count in refused.most_common()]
+    header = ["command", "reason", "count"]
+    if rows:
+        call.table(header, rows)
+    call.say("This does not see SENTINEL, patterns of SORT, and keys that scripts do not declare.")
+    return {"commands": seen, "refused": [dict(zip(header, row, strict=True)) for row in rows]}
 
 
 def _add(call: _Run) -> Document:

@@ -49,12 +49,18 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
 
 
 def _add_changes(actions: Any) -> None:
-    _add_action(
+    enable = _add_action(
         actions,
         "enable",
         "make a cluster with keys the first group of a sharded one",
         "Make a running cluster group 1, with all slots. It serves while it builds its slot index. From then "
         "on it refuses commands with keys of several slots, and has only database 0. This cannot be undone.",
+    )
+    enable.add_argument(
+        "--seconds",
+        type=float,
+        default=10,
+        help="for so long a dry run counts the commands of clients that would be refused (default: 10)",
     )
     add = _add_action(
         actions, "add", "add an empty group", "Add a running cluster without keys. It gets no slots."
