@@ -17,6 +17,7 @@ from respraft.config.schema import socket_mode
 from respraft.engine.catalog.table import CommandTable
 from respraft.engine.ready_keys import ReadyKeys
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.shard_map import FIRST_GROUP
 from respraft.keyspace.slots import Slots
 from respraft.net.limited_log import LimitedLog
 from respraft.net.listener import HANDLES, Listener
@@ -45,7 +46,7 @@ from respraft.server.cluster.commit_hints import CommitHints
 from respraft.server.cluster.consistency_check import ConsistencyCheck
 from respraft.server.cluster.fanout import FanOut
 from respraft.server.cluster.fingerprint_check import FingerprintCheck
-from respraft.server.cluster.groups import REPLACED, Groups
+from respraft.server.cluster.groups import REPLACED, WITHOUT_MAP, Groups
 from respraft.server.cluster.kill import Kills, OfNode
 from respraft.server.cluster.members import Cluster, voters_of
 from respraft.server.cluster.sentinel_ports import SentinelPorts
@@ -97,6 +98,7 @@ class Server:
         self.replica = node.replica
         self.replica.readiness.active = True
         self.config = node.config
+        self._needs_map = node.config.node.group > FIRST_GROUP  # MOVED may name a node that lost its data.
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.stop = stop
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never
@@ -350,7 +352,7 @@ class Server:
             self.config.client.max_stale_ms and self.replica.follows_since(group.client.created_ms)
         ):
             group.stale = False
-        if self.slots is not None and group.count and self.groups.is_replaced():
+        if group.count and (self._needs_map if self.slots is None else self.groups.is_replaced()):
             return Refusal.NO_CLUSTER
         refusal = self._driver.submit(group)
         if refusal is None:
@@ -373,6 +375,8 @@ class Server:
                 return ReplyError("CLUSTERDOWN", REPLACED)
             if refusal is Refusal.REPLY_LOST:  # That reply may have been MOVED.
                 refusal = Refusal.OUTCOME_UNKNOWN
+        elif refusal is Refusal.NO_CLUSTER and self._needs_map:
+            return ReplyError("CLUSTERDOWN", WITHOUT_MAP)
         self.stats.refusal.note(refusal)
         if refusal is Refusal.LOADING and self.replica.snapshots.state_is_wrong:
             return diverged()

@@ -96,6 +96,39 @@ def test_a_cluster_grows_in_place_and_shrinks_while_clients_work(tmp_path, shard
         ]
 
 
+def test_a_dry_run_counts_the_commands_that_sharding_would_refuse(tmp_path, shard):
+    with Sharded(tmp_path, 1, nodes=1) as groups, groups.start()[1].client(1) as client:
+
+        def work(_call):
+            client.mget("{a}1", "{a}2")
+            client.mget('"a"\\', b"\xff")
+            client.pipeline().set("{a}1", 1).set("{a}2", 1).execute()
+            client.pipeline().set("a", 1).set("b", 1).execute()
+            client.execute_command("RAFT.ONCE", "id", 1, "PUBLISH", "a", "b")
+
+        with working(work):
+            found = shard("enable", *groups.addresses(), "--dry-run", "--seconds", 1)
+        counts = {each["command"]: each["count"] for each in found["refused"]}
+        assert counts.keys() == {"MGET", "EXEC", "RAFT.ONCE"}
+        assert max(counts.values()) - min(counts.values()) <= 2 < found["commands"]
+        assert client.info("cluster")["cluster_enabled"] == 0
+
+
+def test_a_node_of_a_later_group_takes_no_keys_before_it_has_a_map(tmp_path):
+    """MOVED may still name it, after it has lost its data."""
+    with Sharded(tmp_path, nodes=1) as groups:
+        node = groups[2].nodes[1]
+        groups[2].configure(1, node={"group": 2})
+        path = node.directory / "respraft.toml"
+        for port in (node.client_port, node.peer_port, node.http_port):  # The group adds to them.
+            path.write_text(path.read_text().replace(f":{port}", f":{port - 10}"))
+        with groups.start()[2].client(1) as client:
+            with pytest.raises(redis.exceptions.ClusterDownError, match="no sharded cluster yet"):
+                client.set("a", "v")
+            groups.create()
+            assert client.set("a", "v")
+
+
 def test_a_pipeline_keeps_its_order_while_its_slot_moves_back_and_forth(pair, shard):
     first, key = pair.addresses()[0], "list"
     with pair[1].client(1) as client:

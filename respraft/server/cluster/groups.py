@@ -53,6 +53,11 @@ REPLACED: Final = (
     "it is the new one, run `respraft shard repair`"
 )
 
+WITHOUT_MAP: Final = (
+    "this node has a node.group, but is in no sharded cluster yet. Run `respraft shard create` or "
+    "`shard add`, or `shard repair` if its group has lost its data"
+)
+
 _FROM_OTHERS: Final = (b"SHARD", b"ACL", b"CONFIG")
 _OWN_ONLY: Final = (b"SHARD|CREATE", b"SHARD|CARD", b"SHARD|SETTLE")
 
