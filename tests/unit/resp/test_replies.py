@@ -140,3 +140,8 @@ def test_a_client_library_reads_the_same_values(reply: Reply) -> None:
     reader.feed(encode(reply, RESP3))
     assert reader.gets() == reply
     assert not reader.has_data()
+
+
+@pytest.mark.parametrize("protocol", [RESP2, RESP3])
+def test_a_held_command_gets_tryagain(protocol):
+    assert encode(errors.Held(is_behind=False), protocol).startswith(b"-TRYAGAIN ")
