@@ -44,7 +44,7 @@ class BadBackup(Exception):
     """The file is not a backup, is damaged, or is of a newer version. The message is for the operator."""
 
 
-class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+class Manifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What a backup contains."""
 
     format: int
@@ -56,6 +56,9 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """When the snapshot was taken, in UTC."""
     files: list[FileSize]
     """The files of the state, in the order in which they follow."""
+    set_id: str = ""
+    group: int = 0
+    """Its place in the backup of a sharded cluster (`group_set.py`), if it is a part of one."""
 
     @property
     def size(self) -> int:

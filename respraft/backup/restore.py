@@ -9,7 +9,7 @@ import shutil
 import struct
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
 from respraft.backup.archive import Backup, BadBackup
 from respraft.backup.new_cluster import Founder, founder, note_others, refound
@@ -29,6 +29,8 @@ from respraft.storage.state_files import ArrivingState
 MEMORY_BYTES: Final = 32 << 20
 """For the cache and the memtable of a state that is only checked."""
 
+Check: TypeAlias = Callable[[RocksStateStore], object]
+"""Raises BadBackup if a state is not the expected one."""
 
 _HARMLESS: Final = ("lock", "lost+found")
 """What an empty data directory may contain."""
@@ -43,7 +45,9 @@ def check_empty(data_dir: Path) -> None:
         )
 
 
-def restore(backup: Backup, config: Config, advance: Callable[[int], object]) -> Founder:
+def restore(
+    backup: Backup, config: Config, advance: Callable[[int], object], check: Check = lambda _store: None
+) -> Founder:
     """Make the data directory of a node, which then founds a new cluster. Return the node.
 
     Raises:
@@ -56,11 +60,11 @@ def restore(backup: Backup, config: Config, advance: Callable[[int], object]) ->
     existed = data_dir.exists()
     try:
         number = _unpack(backup, data_dir, advance)
-        _found(config, backup.manifest.cluster_id, number, node)
+        _found(config, backup.manifest.cluster_id, number, node, check)
     except (DirectoryInUse, ConfigError):
         raise  # Another process has come first, and the files are its own.
     except BaseException:
-        _clear(data_dir, existed=existed)
+        clear(data_dir, existed=existed)
         raise
     return node
 
@@ -108,10 +112,11 @@ def _unpack(backup: Backup, data_dir: Path, advance: Callable[[int], object]) ->
         directory.close()
 
 
-def _found(config: Config, old_cluster_id: str, number: int, node: Founder) -> None:
+def _found(config: Config, old_cluster_id: str, number: int, node: Founder, check: Check) -> None:
     data_dir = config.node.data_dir
     store = open_state(StateDirectories(data_dir).path(number))
     try:
+        check(store)
         log = open_log(data_dir, node.id, config.cluster.id or old_cluster_id, restores=True)
         try:
             note_others(data_dir, config.cluster.members, node)
@@ -122,7 +127,7 @@ def _found(config: Config, old_cluster_id: str, number: int, node: Founder) -> N
         store.close()
 
 
-def _clear(data_dir: Path, *, existed: bool) -> None:
+def clear(data_dir: Path, *, existed: bool) -> None:
     """Remove what was written to a data directory that was empty."""
     with contextlib.suppress(OSError):
         for path in data_dir.iterdir():

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from respraft.backup.archive import Backup, BadBackup
-from respraft.backup.restore import open_state, unpack
+from respraft.backup.restore import Check, open_state, unpack
 from respraft.keyspace.record import (
     DATABASES,
     HAS_TTL,
@@ -51,6 +51,7 @@ def verify(
     scratch: Path | None,
     advance: Callable[[int], object],
     read: Callable[[int], object] = lambda _rows: None,
+    check: Check = lambda _store: None,
 ) -> Report:
     """Check a backup.
 
@@ -59,6 +60,7 @@ def verify(
         scratch: Where to restore it. None: in the directory for temporary files.
         advance: Called with the size of each part that was restored.
         read: Called with the number of rows that were read since the last call.
+        check: Called with the state.
 
     Raises:
         BadBackup: The backup cannot be used.
@@ -68,6 +70,7 @@ def verify(
         directories = StateDirectories(Path(path))
         store = open_state(directories.path(unpack(backup, directories, advance)))
         try:
+            check(store)
             return _report(store, read)
         except (StorageFailed, ValueError, IndexError) as error:
             raise BadBackup(f"its state is damaged: {error}") from error

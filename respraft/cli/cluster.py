@@ -11,7 +11,8 @@ Files in DIR/node-i/:
     respraft.pid    the id of the running process
     respraft.log    the log of the node
 
-With --groups, they are in DIR/group-g/node-i/, and the launcher runs `shard create` when the nodes are ready.
+With --groups, they are in DIR/group-g/node-i/, and the launcher runs `shard create` when the nodes are ready,
+or `shard repair` after a restore.
 
 DIR/cluster_secret contains `cluster.secret`. The launcher creates it at the first start.
 
@@ -112,6 +113,11 @@ class Plan:
         client = self.port + port_offset(self.group or 1) + node_id - 1
         return {"client": client, "peer": client + PEER_PORT_OFFSET, "http": client + HTTP_PORT_OFFSET}
 
+    def command(self) -> str:
+        """Return the command line that starts this cluster."""
+        options = f"--groups {self.groups} --nodes {self.nodes} --port {self.port}"
+        return f"respraft cluster {options} --dir {shlex.quote(str(self.directory))}"
+
     def node_ids(self) -> range:
         """Return the ids of all nodes."""
         return range(1, self.nodes + 1)
@@ -149,6 +155,17 @@ def run(plan: Plan, command: Sequence[str] = SERVER_COMMAND) -> int:
     finally:
         cluster.stop()
     return 0 if cluster.asked_to_stop else 1
+
+
+def founders(plan: Plan) -> list[Config]:
+    """Return the configuration of node 1 of each group, for a restore. Raises ConfigError."""
+    from respraft.backup.restore import check_empty
+
+    _refuse_other_groups(plan)
+    for part, node_id in plan.all_nodes():
+        check_empty(part.home(node_id))
+    _write_secret(plan.secret_path)
+    return [loader.parse(config_text(part, 1)) for part in plan.parts()]
 
 
 def config_text(plan: Plan, node_id: int) -> str:
@@ -332,6 +349,11 @@ def _is_server(pid: int, config_path: Path) -> bool:
 
 
 def _refuse_other_groups(plan: Plan) -> None:
+    if any(plan.directory.glob("group-*/raft")):
+        raise ConfigError(
+            f"{plan.directory} has the data of `respraft server --group N`. Choose another --dir. To restore "
+            "a backup for `respraft cluster`, give `respraft restore` the option --nodes"
+        )
     found = len(list(plan.directory.glob("group-*/node-1")))
     if found != plan.groups and (found or plan.home(1).exists()):
         option = f"--groups {found}" if found else "no --groups"
@@ -342,21 +364,36 @@ def _refuse_other_groups(plan: Plan) -> None:
 
 
 def _shard(plan: Plan, ready: Sequence[_Node]) -> str:
-    """Form the sharded cluster, unless it exists. Return why that has failed, or ""."""
+    """Form the sharded cluster unless it exists, or repair it. Return why that has failed, or ""."""
     from respraft.cli.shard_groups import describe
     from respraft.cli.shard_members import create
 
     ports = {node.plan.group: node.plan.ports(node.node_id)["client"] for node in ready}
     servers = [Server(host=HOST, port=port) for port in ports.values()]
+    addresses, step = " ".join(server.address for server in servers), "create"
     try:
-        if len(servers) == plan.groups and any(describe(server).map is None for server in servers):
+        found = [describe(server) for server in servers] if len(servers) == plan.groups else []
+        if any(each.is_replaced for each in found):
+            step = "repair"
+            _repair(servers)
+        elif any(each.map is None for each in found):
             create(servers)
-    except ServerRefused:
-        return ""  # Somebody has set a password since.
+    except ServerRefused:  # Somebody has set a password since.
+        _say(f"respraft: after a restore, run this with the password: respraft shard repair {addresses}")
     except (Failed, ServerFailed) as error:
-        addresses = " ".join(server.address for server in servers)
-        return f"respraft: the groups run, but {error}. Continue with: respraft shard create {addresses}"
+        return f"respraft: the groups run, but {error}. Continue with: respraft shard {step} {addresses}"
     return ""
+
+
+def _repair(servers: Sequence[Server]) -> None:
+    """Let restored groups serve. The operator decides if that gives up keys."""
+    from respraft.cli.shard_members import repair, repaired, settled_groups
+
+    groups = settled_groups(servers, cancels=True)
+    settled, lost = repaired(groups)
+    if lost:
+        raise Failed(f"none has the keys of slots {', '.join(f'{each.first}-{each.last}' for each in lost)}")
+    repair(groups, settled)
 
 
 def _refuse_taken_ports(plan: Plan) -> None:

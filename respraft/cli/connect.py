@@ -145,6 +145,13 @@ def group_of(connection: Connection) -> int:
     return int(found[1]) if found else 0
 
 
+def is_sharded(server: Server) -> bool:
+    """Tell whether a node is in a sharded cluster. Every user may run HELLO, but not INFO."""
+    with Connection(server) as connection:
+        reply = connection.ask(["HELLO"])
+    return isinstance(reply, list) and fields_of(reply).get("mode") == b"cluster"
+
+
 def refuse_sharded(server: Server, remedy: str) -> None:
     """Raise ConfigError for a node of a sharded cluster."""
     with Connection(server) as connection:

@@ -26,6 +26,7 @@ from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_8, VALKEY_9
 if TYPE_CHECKING:
     from respraft.migration.export import Exported
     from respraft.net.client import Server
+    from respraft.storage.state import RocksStateStore
     from respraft.storage.state_directory import StateDirectories
 
 
@@ -50,7 +51,8 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         "backup",
         summary="save the data of a running cluster in a file",
         description="Save all data in one compressed file, while the cluster serves clients. The backup "
-        "contains each write that was acknowledged before the command began.",
+        "contains each write that was acknowledged before the command began. Of a sharded cluster, it is a "
+        "directory with a file for each group, and no slot moves meanwhile.",
     )
     add_address(backup)
     backup.add_argument("file", type=file_name, metavar="FILE", help="a new file; - is standard output")
@@ -66,15 +68,23 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         action="store_true",
         help="save what this node has, even if the cluster has no leader; the last writes may be missing",
     )
+    _add_one_group(backup)
     backup.set_defaults(run=_backup)
 
     restore = commands.add_parser(
         "restore",
         help="make a new cluster from a backup",
         description="Fill the empty data directory of a node from a backup. The node then founds a new "
-        "cluster with this data.",
+        "cluster with this data. The backup of a sharded cluster fills the subdirectory group-N for each "
+        "group, or only for that of --group.",
     )
     restore.add_argument("file", type=file_name, metavar="FILE", help="the backup; - is standard input")
+    restore.add_argument(
+        "--nodes",
+        type=int,
+        metavar="N",
+        help="restore a sharded cluster for `respraft cluster --nodes N`. Give its --dir and --port too",
+    )
     settings.add_to_tool(restore, first_file=False)
     restore.set_defaults(run=_restore)
 
@@ -107,6 +117,7 @@ def add_parsers(commands: "argparse._SubParsersAction[argparse.ArgumentParser]")
         help=f"the server that is to load the file: {', '.join(EXPORT_VERSIONS)}. What it cannot hold is "
         "left out (default: %(default)s, which holds everything)",
     )
+    _add_one_group(export)
     _add_scratch(export)
     export.set_defaults(run=_export)
     _add_import(commands)
@@ -198,6 +209,12 @@ def _add_scratch(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _add_one_group(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--one-group", action="store_true", help="of a sharded cluster, take only the group of this node"
+    )
+
+
 def _warn_of_other_groups(server: "Server") -> None:
     from respraft.cli.connect import warn_of_other_groups
     from respraft.net.client import Connection
@@ -209,14 +226,22 @@ def _warn_of_other_groups(server: "Server") -> None:
 def _backup(arguments: argparse.Namespace) -> None:
     from respraft.backup.archive import pack
     from respraft.backup.download import opened
-    from respraft.cli.connect import reach_for_all_databases
+    from respraft.cli.connect import is_sharded, reach_for_all_databases
     from respraft.cli.progress import shown
 
     servers = _servers_before_file(arguments)
     if arguments.speed < 0:
         raise ConfigError(f"--speed is {arguments.speed}; it must be 0 or higher")
+    _check_new(arguments.file)
+    server = reach_for_all_databases(servers)
+    if not (arguments.one_group or arguments.stale) and is_sharded(server):
+        from respraft.cli.data_groups import back_up_groups
+
+        if arguments.file == STANDARD_STREAM:
+            raise ConfigError("the backup of a sharded cluster is a directory. Name one, or add --one-group")
+        back_up_groups(server, arguments.file, arguments.speed * MIB)
+        return
     with _new_file(arguments.file) as file:
-        server = reach_for_all_databases(servers)
         _warn_of_other_groups(server)
         with (
             opened(server, stale=arguments.stale, bytes_per_second=arguments.speed * MIB) as snapshot,
@@ -246,6 +271,15 @@ def _restore(arguments: argparse.Namespace) -> None:
     config: Config = arguments.node_config
     for warning in config.warnings:
         warn(f"warning: {warning}")
+    if _is_directory(arguments.file):
+        from respraft.cli.data_groups import restore_groups
+
+        restore_groups(arguments)
+        return
+    if arguments.nodes is not None:
+        raise ConfigError(
+            f"--nodes is for the backup of a sharded cluster, and {arguments.file} is no directory"
+        )
     check_data_dir(config)
     check_empty(config.node.data_dir)
     with (
@@ -267,6 +301,12 @@ def _restore(arguments: argparse.Namespace) -> None:
     if others:
         names = " and ".join(f"node {other}" for other in others)
         print(f"Then start {names} with an empty data directory. This node adds them to the cluster.")
+    if manifest.group:
+        say(f"Group {manifest.group} serves nothing until you run `respraft shard repair`.")
+
+
+def _is_directory(backup: Path) -> bool:
+    return backup != STANDARD_STREAM and backup.is_dir()
 
 
 def _verify(arguments: argparse.Namespace) -> None:
@@ -274,6 +314,11 @@ def _verify(arguments: argparse.Namespace) -> None:
     from respraft.backup.verify import verify
     from respraft.cli.progress import shown
 
+    if _is_directory(arguments.file):
+        from respraft.cli.data_groups import verify_groups
+
+        verify_groups(arguments)
+        return
     with (
         _existing_file(arguments.file) as file,
         opened(file) as backup,
@@ -299,9 +344,12 @@ def _export(arguments: argparse.Namespace) -> None:
     servers = [] if backup else _servers_before_file(arguments)
     with _new_file(arguments.file) as file:
         source = backup or reach_for_all_databases(servers)
-        if not isinstance(source, Path):
+        if arguments.one_group and isinstance(source, Path):
+            raise ConfigError("--one-group needs the address of a node. Or name the file of one group")
+        if arguments.one_group and not isinstance(source, Path):
             _warn_of_other_groups(source)
-        exported = _write_rdb(source, file, arguments.scratch, EXPORT_VERSIONS[arguments.loader])
+        newest = EXPORT_VERSIONS[arguments.loader]
+        exported = _write_rdb(source, file, arguments.scratch, newest, one_group=arguments.one_group)
     tell = warn if arguments.file == STANDARD_STREAM else say
     tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
     tell(f"{exported.server} and later versions load it.")
@@ -320,25 +368,57 @@ def _backup_file(arguments: argparse.Namespace) -> Path | None:
         return None
     [word] = words
     is_address = ":" in word or word == "localhost" or is_ip_address(word) or Path(word).is_socket()
-    return Path(word) if not is_address or Path(word).is_file() else None
+    return Path(word) if not is_address or Path(word).is_file() or Path(word).is_dir() else None
 
 
 def _write_rdb(
-    source: "Server | Path", file: BinaryIO, directory: Path | None, newest: int = REDIS_8_8
+    source: "Server | Path",
+    file: BinaryIO,
+    directory: Path | None,
+    newest: int = REDIS_8_8,
+    *,
+    one_group: bool = False,
 ) -> "Exported":
     """Write the data of a node, or of a backup, as an RDB file. `directory` is for scratch files."""
     import tempfile
 
+    from respraft.backup.group_set import naming, read_set
     from respraft.backup.restore import open_state
+    from respraft.cli.connect import is_sharded
     from respraft.cli.progress import counted
-    from respraft.migration.export import export
+    from respraft.migration.export import export_groups
     from respraft.storage.state_directory import StateDirectories
 
-    with tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory) as scratch:
-        directories = StateDirectories(Path(scratch))
-        state = open_state(directories.path(_fetch(source, directories)))
-        with contextlib.closing(state), counted("Exporting keys", None) as advance:
-            return export(state, file, advance, newest)
+    with contextlib.ExitStack() as stack:
+        scratch = stack.enter_context(tempfile.TemporaryDirectory(prefix="respraft-export-", dir=directory))
+        states: list[RocksStateStore] = []
+
+        def add(origin: "Server | Path") -> None:
+            directories = StateDirectories(Path(tempfile.mkdtemp(dir=scratch)))
+            states.append(open_state(directories.path(_fetch(origin, directories))))
+            stack.callback(states[-1].close)
+
+        if isinstance(source, Path) and _is_directory(source):
+            for part in read_set(source).parts:
+                with naming(part):
+                    add(source / part.file)
+                    part.check(states[-1])
+        elif isinstance(source, Path) or one_group or not is_sharded(source):
+            add(source)
+        else:
+            from respraft.cli.paused_moves import paused_moves
+
+            with paused_moves(source) as pause:
+                for group in pause.groups.values():
+                    add(group.server)
+                pause.confirm()
+        with counted("Exporting keys", None) as advance:
+            exported = export_groups(states, file, advance, newest)
+    if exported.libraries_differ:
+        warn(
+            "the groups have different function libraries. Only those of the first group with slots are taken"
+        )
+    return exported
 
 
 def _fetch(source: "Server | Path", directories: "StateDirectories") -> int:
@@ -372,20 +452,26 @@ def _new_file(path: Path) -> Iterator[BinaryIO]:
     """Write a new file, which has its name when it is complete."""
     from respraft.storage.directory import new_file
 
+    _check_new(path)
+    if path == STANDARD_STREAM:
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+        return
+    with new_file(path) as file:
+        yield file
+
+
+def _check_new(path: Path) -> None:
     if path == STANDARD_STREAM:
         if sys.stdout is None:
             raise ConfigError("standard output is closed. Name a file")
         if sys.stdout.isatty():
             raise ConfigError("standard output is a terminal. Name a file, or redirect the output")
-        yield sys.stdout.buffer
-        sys.stdout.buffer.flush()
         return
     if path.exists():
         raise ConfigError(f"{path} exists already. Choose another name, or delete it. Nothing was changed")
     if not path.parent.is_dir():
         raise ConfigError(f"{path} cannot be written: {path.parent} is no directory. Create it first")
-    with new_file(path) as file:
-        yield file
 
 
 @contextlib.contextmanager

@@ -7,7 +7,7 @@ A large collection is written element by element. So the memory does not grow wi
 """
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import BinaryIO, Final
 
@@ -54,6 +54,8 @@ class Exported(msgspec.Struct):
     """Hashes whose fields have lost their TTLs."""
     reduced_streams: int = 0
     """Streams that have lost their idempotent ids, or whose released entries got a consumer."""
+    libraries_differ: bool = False
+    """A group has other function libraries than the file."""
 
     @property
     def server(self) -> str:
@@ -79,34 +81,51 @@ def export(
         StorageFailed: The state is damaged.
         OSError: The file cannot be written.
     """
-    keyspace = Keyspace(store)
-    _, _, time_ms = decode_applied(store.get(META + META_APPLIED))
-    ctx = Context(keyspace, random.Random())
-    ctx.now_ms = ctx.log_time_ms = time_ms
-    exported = _survey(ctx, keyspace, newest)
-    exported.time_ms = ctx.unix_time.from_log(time_ms)
+    return export_groups([store], file, advance, newest)
+
+
+def export_groups(
+    stores: Sequence[StateStore], file: BinaryIO, advance: Callable[[int], object], newest: int
+) -> Exported:
+    """Do what `export` does, for the states of all groups of a cluster. None may have the keys of another."""
+    exported, states = Exported(), [_opened(store) for store in stores]
+    for ctx, keyspace in states:
+        _survey(ctx, keyspace, newest, exported)
+    exported.time_ms = max([ctx.unix_time.from_log(ctx.now_ms) for ctx, _ in states])
     writer = RdbWriter(file, exported.version)
     if not is_valkey(exported.version):
         writer.field(b"redis-ver", exported.server.removeprefix("Redis ").encode() + b".0")
     writer.field(b"respraft-ver", VERSION.encode())
     writer.field(b"ctime", b"%d" % (exported.time_ms // 1000))
-    for code in library_codes(keyspace.libraries):
+    # Redis loads no file in which two libraries have the same function, so those of groups are not merged.
+    serving = [each for _, each in states if each.slots is None or each.slots.group in each.slots.owners]
+    codes, *others = [list(library_codes(each.libraries)) for each in serving or [states[0][1]]]
+    exported.libraries_differ = any(set(other) != set(codes) for other in others)
+    for code in codes:
         writer.library(code)
     for number in range(DATABASES):
-        ctx.use(number)
-        if ctx.data.count:
-            writer.database(number, ctx.data.count, ctx.data.expiring)
-            for key, record in _records(ctx, keyspace, advance):
-                value = TYPES[record.type].export(ctx, key, record, exported.version)
-                writer.entry(key, ctx.unix_time.from_log(record.expire_at), value)
-                exported.keys += 1
+        for ctx, _ in states:
+            ctx.use(number)
+        if count := sum([ctx.data.count for ctx, _ in states]):
+            writer.database(number, count, sum([ctx.data.expiring for ctx, _ in states]))
+            for ctx, keyspace in states:
+                for key, record in _records(ctx, keyspace, advance):
+                    value = TYPES[record.type].export(ctx, key, record, exported.version)
+                    writer.entry(key, ctx.unix_time.from_log(record.expire_at), value)
+                    exported.keys += 1
     writer.end()
     return exported
 
 
-def _survey(ctx: Context, keyspace: Keyspace, newest: int) -> Exported:
-    """Return the version that the file needs, which stands at its beginning, and what it cannot hold."""
-    found = Exported()
+def _opened(store: StateStore) -> tuple[Context, Keyspace]:
+    keyspace = Keyspace(store)
+    ctx = Context(keyspace, random.Random())
+    ctx.now_ms = ctx.log_time_ms = decode_applied(store.get(META + META_APPLIED))[2]
+    return ctx, keyspace
+
+
+def _survey(ctx: Context, keyspace: Keyspace, newest: int, found: Exported) -> None:
+    """Note the version that the file needs, which stands at its beginning, and what it cannot hold."""
     for number in range(DATABASES):
         ctx.use(number)
         for key, record in _records(ctx, keyspace, lambda _keys: None):
@@ -114,7 +133,6 @@ def _survey(ctx: Context, keyspace: Keyspace, newest: int) -> Exported:
             found.version = max(found.version, version)
             found.hashes_without_ttls += loses and record.type == HASH
             found.reduced_streams += loses and record.type == STREAM
-    return found
 
 
 def _records(

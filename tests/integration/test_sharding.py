@@ -211,7 +211,7 @@ def test_a_restored_group_has_no_contact_until_it_is_repaired(tmp_path, capsys):
         key, (first, second) = groups.start().create().key_of(1), groups.addresses()
         with groups[1].client(1) as client:
             client.set(key, "v")
-            assert main(["backup", first, str(tmp_path / "backup")]) == 0
+            assert main(["backup", "--one-group", first, str(tmp_path / "backup")]) == 0
             client.acl_setuser("later")
         assert "only group 1" in capsys.readouterr().err
         (tmp_path / "secret").write_text("the secret of the tests")

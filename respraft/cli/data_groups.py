@@ -1,0 +1,144 @@
+"""`respraft backup`, `restore` and `verify` for all groups of a sharded cluster."""
+
+import argparse
+import secrets
+from contextlib import ExitStack
+from datetime import UTC, datetime
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from respraft.backup import archive, download
+from respraft.backup.group_set import GroupSet, Part, naming, new_set, read_set
+from respraft.backup.new_cluster import Founder, founder
+from respraft.backup.restore import check_empty, clear, restore
+from respraft.backup.verify import verify
+from respraft.cli import cluster, settings
+from respraft.cli.output import plural, print_json, say
+from respraft.cli.paused_moves import paused_moves
+from respraft.cli.progress import shown
+from respraft.config import Config, ConfigError
+from respraft.config.keys import PORT, Given
+from respraft.net.client import Server
+from respraft.node.preflight import check_data_dir
+from respraft.storage.directory import new_file
+
+
+def back_up_groups(server: Server, path: Path, bytes_per_second: int) -> None:
+    """Write a new directory with an archive for each group."""
+    with paused_moves(server) as pause:
+        content = GroupSet(
+            id=secrets.token_hex(16),
+            taken=datetime.now(UTC).isoformat(timespec="seconds"),
+            parts=[Part.of(group.map) for group in pause.groups.values()],
+        )
+        with new_set(path, content) as directory:
+            for part in content.parts:
+                node = pause.groups[part.group].server
+                with (
+                    new_file(directory / part.file) as file,
+                    download.opened(node, bytes_per_second=bytes_per_second) as snapshot,
+                    shown(f"Saving group {part.group}", snapshot.manifest.size) as advance,
+                ):
+                    manifest = replace(snapshot.manifest, set_id=content.id, group=part.group)
+                    archive.pack(file, manifest, snapshot.read, advance)
+            pause.confirm()
+    say(f"Saved the data of {plural(len(content.parts), 'group')} in the directory {path}.")
+    say(f"Next: check it with `respraft verify {path}`.")
+
+
+def verify_groups(arguments: argparse.Namespace) -> None:
+    """Check a directory, and each of its archives."""
+    path: Path = arguments.file
+    content, groups, keys, size = read_set(path), [], 0, 0
+    for part in content.parts:
+        with (
+            naming(part),
+            (path / part.file).open("rb") as file,
+            archive.opened(file) as backup,
+            shown(f"Checking group {part.group}", backup.manifest.size) as advance,
+        ):
+            report = verify(backup, arguments.scratch, advance, check=part.check)
+        groups.append({"group": part.group, "slots": part.slots, "index": report.index, "keys": report.keys})
+        keys, size = keys + report.keys, size + backup.manifest.size
+    if arguments.json:
+        totals = {"taken": content.taken, "keys": keys, "size_bytes": size}
+        print_json({"file": str(path), "valid": True, **totals, "groups": groups})
+        return
+    say(
+        f"{path} is complete and can be restored: {plural(keys, 'key')} in {plural(len(groups), 'group')} as "
+        f"of {content.taken}. Each slot is in one archive."
+    )
+
+
+def restore_groups(arguments: argparse.Namespace) -> None:
+    """Restore all groups of a directory, or that of `node.group`. After a failure, none is restored."""
+    content = read_set(arguments.file)
+    numbers, chosen = [part.group for part in content.parts], arguments.node_config.node.group
+    if chosen and chosen not in numbers:
+        raise ConfigError(f"node.group is {chosen}, but the backup has only the groups {_listed(numbers)}")
+    if arguments.nodes is not None:
+        plan = _launcher_plan(arguments, numbers)
+        _restore_each(arguments.file, content, dict(zip(numbers, cluster.founders(plan), strict=True)))
+        say(f"Restored {plural(len(numbers), 'group')} as of {content.taken}.")
+        say(f"Next: `{plan.command()}`.")
+        return
+    configs = {number: _config_of(arguments, number) for number in ([chosen] if chosen else numbers)}
+    nodes = _restore_each(arguments.file, content, configs)
+    for number, config in configs.items():
+        say(f"Restored group {number} as of {content.taken} into {config.node.data_dir}.")
+    say(f"Next: `respraft server --group N` with the same settings, for N = {_listed(list(configs))}.")
+    if any(len(config.cluster.members) > 1 for config in configs.values()):
+        say("Start the other nodes of each group with empty data directories. The first node adds them.")
+    addresses = [nodes[number].client if number in nodes else f"NODE-OF-GROUP-{number}" for number in numbers]
+    say(f"A restored group serves nothing until you run: respraft shard repair {' '.join(addresses)}")
+
+
+def _restore_each(path: Path, content: GroupSet, configs: dict[int, Config]) -> dict[int, Founder]:
+    for config in configs.values():
+        check_data_dir(config)
+        check_empty(config.node.data_dir)
+        founder(config)
+    nodes = {}
+    with ExitStack() as undo:
+        for part in [part for part in content.parts if part.group in configs]:
+            data_dir = configs[part.group].node.data_dir
+            existed = data_dir.exists()
+            with (
+                naming(part),
+                (path / part.file).open("rb") as file,
+                archive.opened(file) as backup,
+                shown(f"Restoring into {data_dir}", backup.manifest.size) as advance,
+            ):
+                nodes[part.group] = restore(backup, configs[part.group], advance, part.check)
+                undo.callback(clear, data_dir, existed=existed)
+        undo.pop_all()
+    return nodes
+
+
+def _config_of(arguments: argparse.Namespace, group: int) -> Config:
+    given = arguments.settings | {"node.group": Given(str(group), "the group in the backup")}
+    return settings.configuration(argparse.Namespace(**vars(arguments) | {"settings": given}))
+
+
+def _launcher_plan(arguments: argparse.Namespace, numbers: list[int]) -> cluster.Plan:
+    given: dict[str, Given] = arguments.settings
+    if arguments.config or given.keys() != {"node.data_dir", PORT}:
+        raise ConfigError(
+            "with --nodes, give the --dir and --port of `respraft cluster`, and no other setting"
+        )
+    if numbers != list(range(1, len(numbers) + 1)):
+        raise ConfigError(
+            f"the backup has the groups {_listed(numbers)}, but `respraft cluster` numbers them without "
+            "gaps. Leave out --nodes, and start each group with `respraft server --group N`"
+        )
+    return cluster.Plan(
+        nodes=arguments.nodes,
+        port=int(given[PORT].value),
+        directory=Path(given["node.data_dir"].value),
+        groups=len(numbers),
+    )
+
+
+def _listed(numbers: list[int]) -> str:
+    return ", ".join(map(str, numbers))
