@@ -38,8 +38,8 @@ PIECE_ROWS: Final = 1000
 PIECE_BYTES: Final = 256 << 10
 """A piece ends when it has so much. So one row may make it larger."""
 
-ROW_BYTES: Final = 256
-"""So many bytes weigh as much as a row."""
+ROW_BYTES: Final = 1024
+"""So many bytes take as long to move as a row."""
 
 RECORDS_AT_ONCE: Final = 100
 

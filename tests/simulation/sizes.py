@@ -71,8 +71,8 @@ BY_SEED: Final[Table] = {
     "keyspace.generations.ROW_OVERHEAD_BYTES": (100, 10),
     "keyspace.rows.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
     "keyspace.pieces.PIECE_ROWS PIECE_BYTES ROW_BYTES RECORDS_AT_ONCE": (
-        (1000, 256 << 10, 256, 100),
-        (1, 256 << 10, 256, 1),
+        (1000, 256 << 10, 1024, 100),
+        (1, 256 << 10, 1024, 1),
         (3, 60, 20, 2),
     ),
     "keyspace.script_cache.LOADED_BYTES_MAX": (64 << 20, 600),
