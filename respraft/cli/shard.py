@@ -107,10 +107,10 @@ def _add(call: _Run) -> Document:
     url, *others = parse_urls(call.arguments.new)
     if others or url.path:
         raise ConfigError("NEW must be the host:port of one node. Add one group at a time")
-    groups = all_groups(first_group(call.servers))
-    first, new = groups[FIRST_GROUP], server_at(url)
-    server = structs.replace(at(first.server, new.address), may_be_open=True)
-    planned = members.planned_with(groups, server)
+    seed = first_group(call.servers)
+    server = structs.replace(at(seed.server, server_at(url).address), may_be_open=True)
+    groups = all_groups(seed, without=members.half_added(seed, server))
+    first, planned = groups[FIRST_GROUP], members.planned_with(groups, server)
     call.say(f"The group at {server.address} becomes group {planned.group}.")
     if not call.is_dry:
         with status("Adding the group"):

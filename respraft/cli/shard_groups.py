@@ -71,6 +71,8 @@ def ask_group(seed: Group, card: Card, silence_s: float = SILENCE_S, *, is_curre
 
     def ask(server: Server) -> Group:
         about = describe(server, silence_s, is_current=is_current)
+        if about.map is None and about.card.origin == card.origin:
+            raise ServerFailed(f"{server.address} has no map yet. Repeat `respraft shard create` or `add`")
         if about.map is None or (about.map.name, about.map.group) != (seed.map.name, card.group):
             raise ServerFailed(f"{server.address} is not in group {card.group}")
         return Group(server, about, about.map)

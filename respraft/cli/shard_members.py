@@ -159,6 +159,13 @@ def planned_alone(server: Server) -> ShardMap | None:
     return ShardMap(f"{about.card.origin:016x}", (SlotRange(0, SLOTS - 1, FIRST_GROUP),), cards, FIRST_GROUP)
 
 
+def half_added(seed: Group, server: Server) -> int:
+    """Return the number that an interrupted `add` has given to a group which has no map yet, or 0."""
+    about = describe(server)
+    cards = () if about.map is not None else ask_group(seed, seed.map.cards[FIRST_GROUP]).map.cards.values()
+    return next((card.group for card in cards if card.origin == about.card.origin), 0)
+
+
 def planned_with(groups: dict[int, Group], server: Server) -> ShardMap:
     """Return the map with which the empty cluster at `server` becomes a group without slots."""
     about, maps = describe(server), [group.map for group in groups.values()]

@@ -123,7 +123,8 @@ def learn(ctx: Context, args: Args) -> int:
 
 
 def _is_newer(card: Card, old: Card, *, is_own: bool) -> bool:
-    if card.origin == old.origin and card.is_removed != old.is_removed:
+    is_same_life = card.version // VERSIONS_A_LIFE == old.version // VERSIONS_A_LIFE
+    if card.origin == old.origin and is_same_life and card.is_removed != old.is_removed:
         return card.is_removed
     return card.version > old.version and not (is_own and card.origin == old.origin)
 

@@ -193,9 +193,13 @@ class BlockedClients:
         return True
 
     def redirect(self) -> None:
-        """Give MOVED to the clients whose keys have left this group. A try under way gets its own reply."""
+        """End the waits for keys that this group does not serve. A try under way gets its own reply."""
         for blocked in list(self._by_client.values()):
-            if blocked.is_idle and (error := self._misplaced(blocked)) is not None and error.code == MOVED:
+            if not blocked.is_idle:
+                continue
+            if blocked.database:  # It has waited since before `shard enable`. The try gets the error.
+                self._try(blocked)
+            elif (error := self._misplaced(blocked)) is not None and not isinstance(error, Held):
                 self._finish(blocked, error)
 
     def _misplaced(self, blocked: BlockedClient) -> ReplyError | None:

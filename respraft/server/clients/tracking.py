@@ -27,7 +27,7 @@ from respraft.engine.outcomes import Observed
 from respraft.node.interface import EffectReceiver
 from respraft.replica.answer import Answer
 from respraft.replica.command_group import CommandGroup
-from respraft.resp.errors import ReplyError
+from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import RESP3, Push, encode
 from respraft.server.clients.multi import HELD
 from respraft.server.runtime.effect_queue import EffectQueue
@@ -220,7 +220,7 @@ class TrackingTable(EffectReceiver):
         assert client.tracking is not None, "the caller has checked this"
         client.tracking.group = None  # A blocking command that was refused at once has left its own.
         if isinstance(definition, ReplyError):
-            client.tracking.caching = False
+            client.tracking.caching &= _is_still_chosen(client.tracking, definition)
         elif definition.waits is not None:
             self.submitted(client, CommandGroup(client, client.database, [], [(0, args)], 0))
         elif not definition.name.startswith(_KEEP_CACHING):
@@ -278,7 +278,8 @@ class TrackingTable(EffectReceiver):
                 self._replies_late(client, stale)
         if tracking.missed is None or tracking.missed:
             tracking.missed = set()
-        caching, tracking.caching = tracking.caching, False
+        caching = tracking.caching
+        tracking.caching = caching and bool(answer.replies) and _is_still_chosen(tracking, answer.replies[0])
         if tracking.broadcast:
             return
         if not answer.index and tracking.own:
@@ -449,6 +450,14 @@ class TrackingTable(EffectReceiver):
                 if encoded is not None:
                     encoded[protocol] = data
             receiver.push(data)
+
+
+def _is_still_chosen(tracking: Tracking, outcome: object) -> bool:
+    """Tell whether CLIENT CACHING YES outlasts a command, because that runs again after a move.
+
+    If it fails instead, one command too many is tracked. CLIENT CACHING NO must not last for that reason.
+    """
+    return tracking.opt_in and isinstance(outcome, Held)
 
 
 def _prefixes_of(tracking: Tracking | None) -> Iterable[bytes]:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
-from respraft.commands.moves import Offer, Piece, checksum_with
+from respraft.commands.moves import NO_MOVE, Offer, Piece, checksum_with
 from respraft.keyspace.shard_map import Move, Phase, ShardMap
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster.directory import MOVER, Host
@@ -41,9 +41,8 @@ class Mover:
         host = self._host
         while True:
             try:
-                if await self._advance(host.shard_map()):
+                if not await self._advance(host.shard_map()):
                     self._failing_s = None
-                else:
                     await host.pause(MOVER, IDLE_S)
             except ReplyError as error:
                 await self._report(error.text)
@@ -102,6 +101,7 @@ class Mover:
             await self._own("CANCEL", number)
             raise
         await self._own("GIVE", number, position, checksum)
+        self._failing_s = None  # To cancel a move is no progress.
         return True
 
     async def _prepare(self, target: int) -> str:
@@ -148,4 +148,9 @@ class Mover:
 
     async def _call(self, group: int, name: str, *args: bytes | str | int) -> Any:
         words = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in ("SHARD", name, *args)]
-        return await self._host.call(group, words)
+        try:
+            return await self._host.call(group, words)
+        except ReplyError as error:
+            if group == self._group or error.code == NO_MOVE:  # Those texts name the group.
+                raise
+            raise ReplyError(error.code, f"group {group}: {error.text}") from None

@@ -221,6 +221,8 @@ class ClientConnection(ClientSocket):
             if not data:
                 return
         queue = self._queue
+        if self._held_ms is not None and not self.in_flight and queue.empty:
+            self._held_ms = None
         self._scheduler.spend(queue.receive(data))
         self.advance()
         if self._reading and (queue.full or self._registry.congested(self)):
@@ -432,9 +434,7 @@ class ClientConnection(ClientSocket):
             self._held_ms = server.now_ms
             server.held.commands += 1
         left_ms = self._held_ms + server.config.client.park_ms - server.now_ms
-        if left_ms <= 0 or self._ended:
-            if len(self._queue.commands) <= 1:  # Otherwise the rest of its pipeline must not wait again.
-                self._held_ms = None
+        if left_ms <= 0 or self._ended:  # The rest of its pipeline does not wait again.
             return None
         return server.held.wait(min(left_ms, HELD_MS) / 1000)
 

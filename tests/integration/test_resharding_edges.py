@@ -1,0 +1,125 @@
+"""Moves of slots that stall or are refused, and commands of `respraft shard` that are interrupted."""
+
+import json
+import socket
+import time
+from contextlib import ExitStack
+
+import pytest
+
+from respraft.cli import shard_groups, shard_members
+from respraft.cli.main import main
+from respraft.keyspace.slots import slot_of
+from respraft.net.client import Server
+from tests.integration import wire
+from tests.integration.cluster import Cluster
+from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
+from tests.integration.ports import LOOPBACK
+
+SLOT = slot_of(b"a")
+
+
+@pytest.fixture
+def connect():
+    with ExitStack() as stack:
+        yield lambda port: wire.Connection(stack.enter_context(socket.create_connection((LOOPBACK, port))))
+
+
+def shard(*words):
+    assert main(["shard", *map(str, words)]) == 0
+
+
+def ask(client, text):
+    client.send(text)
+    return [client.read() for _ in text.split(" | ")]
+
+
+def map_of(client):
+    return json.loads(ask(client, "RAFT.SHARD STATUS")[0])["map"]
+
+
+def plan_move(source):
+    plan = json.dumps({"ranges": [{"first": SLOT, "last": SLOT, "group": 2}]})
+    assert ask(source, f"RAFT.SHARD PLAN '{plan}'") == [b"OK"]
+
+
+def stall_move(groups, connect):
+    """Stop the source while it sends its pieces. The target holds all commands for the slot."""
+    with groups[1].client(1) as client:
+        client.set("{a}key", "old")
+        client.rpush("a", *[b"x" * 100] * 50_000)
+    target = connect(groups.port(2))
+    plan_move(connect(groups.port(1)))
+    while map_of(target)["move"] is None:
+        pass
+    groups[1].pause(1)
+    assert map_of(target)["move"]["phase"] == "staged"
+
+
+def test_each_pipeline_waits_for_a_stalled_move_and_then_gets_tryagain(tmp_path, connect):
+    with Sharded(tmp_path, nodes=1, settings={"client": {"park_ms": 200}}) as groups:
+        stall_move(groups.start().create("0-16383", "none"), connect)
+        client = connect(groups.port(2))
+        for text in ("SET {a}1 1 | SET {a}2 2", "GET {a}1 | GET {a}2", "MULTI | INCR {a}1 | EXEC"):
+            began_s = time.monotonic()
+            assert "TRYAGAIN" in ask(client, text)[-1]
+            assert time.monotonic() - began_s > 0.1
+
+
+def test_client_caching_concerns_a_read_that_has_waited_for_a_move(tmp_path, connect):
+    with Sharded(tmp_path, nodes=1) as groups:
+        stall_move(groups.start().create("0-16383", "none"), connect)
+        caching, other = connect(groups.port(2)), connect(groups.port(2))
+        ask(caching, "HELLO 3 | CLIENT TRACKING ON OPTIN")
+        caching.send("CLIENT CACHING YES | GET {a}key")
+        assert caching.read() == b"OK"
+        groups[1].resume(1)
+        assert b"old" in (caching.read(), caching.read())  # The move has invalidated everything.
+        ask(other, "SET {a}key new")
+        assert ask(caching, "PING") == [[b"invalidate", [b"{a}key"]]]
+
+
+def test_a_plan_says_why_it_waits_if_the_target_refuses_its_pieces(tmp_path, connect):
+    full = {"storage": {"free_bytes_min": 1 << 40, "free_bytes_warn": 1 << 40}}
+    with Sharded(tmp_path, 1, nodes=1) as groups:
+        groups.groups[2] = Cluster(tmp_path / "full", nodes=1, settings=full)
+        groups.start()
+        source, target = connect(groups.port(1)), connect(groups.port(2))
+        eventually(lambda: "OOM" in str(ask(target, "SET absent 1 XX")), 20)
+        groups.create("0-16383", "none")
+        plan_move(source)
+        eventually(lambda: map_of(source)["plan"]["obstacle"], 20)
+        assert "group 2: command not allowed: the disk" in map_of(source)["plan"]["obstacle"]
+
+
+def test_enable_ends_the_waits_that_nothing_could_end_afterwards(tmp_path, connect):
+    with Sharded(tmp_path, 1, nodes=1) as groups:
+        groups.start()
+        two_slots, other_database, served, client = [connect(groups.port(1)) for _ in range(4)]
+        two_slots.send("BLPOP a b 0")
+        ask(other_database, "SELECT 3")
+        other_database.send("BLPOP a 0")
+        served.send("BLPOP c 0")
+        eventually(lambda: b"blocked_clients:3" in ask(client, "INFO clients")[0])
+        shard("enable", *groups.addresses())
+        ask(client, "RPUSH c 1")
+        assert served.read() == [b"c", b"1"]
+        eventually(lambda: b"blocked_clients:0" in ask(client, "INFO clients")[0], 10)
+        assert "CROSSSLOT" in two_slots.read()
+        assert "only database 0" in other_database.read()
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_an_add_that_was_interrupted_can_be_repeated(tmp_path, is_removed):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, second, third = groups.start().addresses()
+        shard("create", first, second)
+        seed, new = [Server(host=LOOPBACK, port=groups.port(number)) for number in (1, 3)]
+        known = shard_groups.all_groups(shard_groups.first_group([seed]))
+        shard_groups.send(seed, "ADMIT", shard_members.planned_with(known, new))
+        if is_removed:
+            eventually(lambda: 3 in shard_groups.first_group([known[2].server]).map.cards)
+            shard("remove", first, 3)
+        shard("add", first, third)
+        shard("move", second, "--slots", SLOT, "--to", 3)
