@@ -1,6 +1,6 @@
 """Write the files that are derived from the code, or from Redis: `make generate`.
 
-conf/respraft.toml and docs/respraft.1 are generated as a whole. So is
+The files in `WHOLE` are generated as a whole. So is
 respraft/engine/catalog/redis_commands.json, if the reference servers are installed. The pages in docs/ are
 written by hand, except for two kinds of marks:
 
@@ -17,6 +17,7 @@ import dataclasses
 import importlib
 import json
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,7 @@ from respraft.config.keys import KEYS, Key
 from respraft.config.printing import example, explanations
 from respraft.engine.catalog.documentation import PUBLISHED_PATH
 from tools.command_list import command_list
+from tools.deployment import sharded_manifest, unit_template
 from tools.library_reference import library_reference
 from tools.man_page import man_page
 from tools.markdown import size, table
@@ -34,7 +36,14 @@ from tools.source import PROJECT
 
 CONFIG_PATH: Final = PROJECT / "conf/respraft.toml"
 MAN_PAGE_PATH: Final = PROJECT / "docs/respraft.1"
-PATHS: Final = (CONFIG_PATH, MAN_PAGE_PATH, *sorted(PROJECT.glob("docs/*.md")))
+WHOLE: Final[dict[Path, Callable[[], str]]] = {
+    CONFIG_PATH: example,
+    MAN_PAGE_PATH: man_page,
+    PROJECT / "conf/respraft@.service": unit_template,
+    PROJECT / "conf/kubernetes-sharded.yaml": sharded_manifest,
+}
+PAGES: Final = sorted(PROJECT.glob("docs/*.md"))
+PATHS: Final = (*WHOLE, *PAGES)
 
 
 def setting_tables() -> str:
@@ -78,10 +87,8 @@ _VALUE: Final = re.compile(r"\d[\d,]*(?: bytes| [KMG]iB)?<!-- ([\w.]+) -->")
 
 def generated(path: Path) -> str:
     """Return the text that one of `PATHS` should have."""
-    if path == CONFIG_PATH:
-        return example()
-    if path == MAN_PAGE_PATH:
-        return man_page()
+    if path in WHOLE:
+        return WHOLE[path]()
     return filled(path.read_text(encoding="utf-8"))
 
 

@@ -1,4 +1,4 @@
-"""The StatefulSet of conf/kubernetes.yaml as plain processes.
+"""A StatefulSet of conf/kubernetes.yaml or conf/kubernetes-sharded.yaml as plain processes.
 
 Each pod runs the command of the manifest in a shell, with its environment and its ConfigMap. Mount points
 become directories, and the name and port of a pod become a port on loopback.
@@ -32,9 +32,10 @@ INJECTED: Final = {
 class Pods(Cluster):
     """Five pods, by their ordinal plus 1. Nothing runs before `launch`. `data` of a node is its volume."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, manifest: str = "", name: str = "respraft") -> None:
         super().__init__(directory, nodes=5)
-        self.manifest = MANIFEST.read_text()
+        self.manifest = manifest or MANIFEST.read_text()
+        self._name = name
         self._programs = directory / "bin"
         self._programs.mkdir()
         program = self._programs / "respraft"
@@ -44,13 +45,17 @@ class Pods(Cluster):
     def launch(self, node_id: int) -> None:
         node = self.nodes[node_id]
         assert not node.alive, f"pod {node_id} runs already"
-        resources = {each["kind"]: each for each in yaml.safe_load_all(self.manifest)}
-        [container] = resources["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+        resources = {
+            (each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(self.manifest)
+        }
+        pod = resources["StatefulSet", self._name]["spec"]["template"]["spec"]
+        [container] = pod["containers"]
+        [settings] = [each["configMap"]["name"] for each in pod["volumes"] if "configMap" in each]
         for mount in container["volumeMounts"]:
             (node.directory / mount["mountPath"][1:]).mkdir(exist_ok=True)
         for name, text in SECRETS.items():
             (node.directory / "secrets" / name).write_text(text)
-        for name, text in resources["ConfigMap"]["data"].items():
+        for name, text in resources["ConfigMap", settings]["data"].items():
             (node.directory / "config" / name).write_text(self._local(node_id, text))
         words = [self._local(node_id, word) for word in (*container["command"], *container["args"])]
         self._container = container
@@ -76,7 +81,7 @@ class Pods(Cluster):
         return super().client(node_id, password=SECRETS["client_password"], **options)
 
     def _environment(self, node_id: int) -> dict[str, str]:
-        name = f"respraft-{node_id - 1}"
+        name = f"{self._name}-{node_id - 1}"
         own = {"HOSTNAME": name}
         for each in self._container.get("env", ()):
             if "valueFrom" in each:
@@ -100,6 +105,10 @@ class Pods(Cluster):
         text = re.sub(r"/(?:data|config|secrets|tmp)/", lambda found: f"{home}{found[0]}", text)
         text = re.sub(r"(?:\*|0\.0\.0\.0):(\d+)", lambda found: address(node_id, found[1]), text)
         text = re.sub(
-            r"respraft-(\d)\.respraft-nodes:(\d+)", lambda found: address(int(found[1]) + 1, found[2]), text
+            rf"{self._name}-(\d)\.{self._name}-nodes:(\d+)",
+            lambda found: address(int(found[1]) + 1, found[2]),
+            text,
         )
-        return text.replace('"respraft-nodes:7001"', ", ".join(f'"{address(n, "7001")}"' for n in self.nodes))
+        return text.replace(
+            f'"{self._name}-nodes:7001"', ", ".join(f'"{address(n, "7001")}"' for n in self.nodes)
+        )

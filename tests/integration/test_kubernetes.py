@@ -1,5 +1,6 @@
 """The life of conf/kubernetes.yaml. Pods are numbered by their ordinal plus 1."""
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -8,7 +9,8 @@ import pytest
 import redis
 
 from tests.integration.eventually import eventually
-from tests.integration.pods import Pods
+from tests.integration.pods import SECRETS, Pods
+from tools.deployment import sharded_manifest
 
 
 @pytest.fixture
@@ -109,3 +111,21 @@ def test_a_stateful_set_grows_heals_shrinks_and_recovers(pods: Pods) -> None:
     eventually(lambda: written.exists() and written.read_text(), what="the pod runs")
     pods.execute(4, "respraft recover --yes --config /tmp/respraft.toml && rm /data/hold")
     assert settle(pods, 1, 2, 3, 4)[4] == again[4]
+
+
+def test_the_instructions_of_the_sharded_manifest_form_a_cluster(tmp_path: Path) -> None:
+    manifest = sharded_manifest(2)
+    [command] = re.findall(r"kubectl exec respraft-g1-0 -- (.*)", manifest.replace("\\\n#", ""))
+    first, second = (Pods(tmp_path / name, manifest, name) for name in ("respraft-g1", "respraft-g2"))
+    with first, second:
+        for pod in (1, 2, 3):
+            first.launch(pod)
+            second.launch(pod)
+        first.wait_ready(1, 2, 3)
+        second.wait_ready(1, 2, 3)
+        other = f"127.0.0.1:{second.nodes[1].client_port}"
+        assert "2 groups" in first.execute(1, command.replace("respraft-g2-0.respraft-g2-nodes:7001", other))
+        port, password = first.nodes[1].client_port, SECRETS["client_password"]
+        with redis.RedisCluster("127.0.0.1", port, password=password) as client:
+            assert client.set("b", "first") and client.set("a", "second")
+        assert (ask(first, 2, "GET", "b"), ask(second, 2, "GET", "a")) == ("first", "second")

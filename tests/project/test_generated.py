@@ -36,7 +36,7 @@ def test_a_mark_of_a_constant_that_is_gone_is_an_error():
         generate.filled("1<!-- engine.budget.GONE_MAX -->")
 
 
-@pytest.mark.parametrize("path", generate.PATHS[2:], ids=lambda path: path.name)
+@pytest.mark.parametrize("path", generate.PAGES, ids=lambda path: path.name)
 def test_each_mark_ends_a_value_or_belongs_to_a_block(path):
     text = re.sub(r"(\d|bytes|iB)<!-- \S+ -->", "", path.read_text(encoding="utf-8"))
     marks = re.findall(r"<!-- (\S+) -->", text)

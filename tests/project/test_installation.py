@@ -15,6 +15,9 @@ from respraft.config.loader import parse
 PROJECT: Final = Path(__file__).resolve().parents[2]
 CONF: Final = PROJECT / "conf"
 KUBERNETES: Final[list[dict[str, Any]]] = list(yaml.safe_load_all((CONF / "kubernetes.yaml").read_text()))
+SHARDED: Final[list[dict[str, Any]]] = list(
+    yaml.safe_load_all((CONF / "kubernetes-sharded.yaml").read_text())
+)
 
 
 def named(kind: str) -> dict[str, Any]:
@@ -22,10 +25,24 @@ def named(kind: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    "resource", KUBERNETES, ids=lambda each: f"{each['kind']} {each['metadata']['name']}"
+    "resource", KUBERNETES + SHARDED, ids=lambda each: f"{each['kind']} {each['metadata']['name']}"
 )
 def test_kubernetes_accepts_each_resource(resource: dict[str, Any]) -> None:
     kubernetes_validate.validate(resource, "1.31", strict=True)
+
+
+def test_only_the_service_for_clients_selects_the_pods_of_several_groups() -> None:
+    pods = {
+        each["metadata"]["name"]: each["spec"]["template"]["metadata"]["labels"]
+        for each in KUBERNETES + SHARDED
+        if each["kind"] == "StatefulSet"
+    }
+    for each in SHARDED:
+        if selector := each.get("spec", {}).get("selector"):
+            wanted = selector.get("matchLabels", selector).items()
+            selected = [name for name, labels in pods.items() if wanted <= labels.items()]
+            own = each["metadata"]["name"].removesuffix("-nodes")
+            assert selected == ([f"respraft-g{n}" for n in (1, 2, 3)] if own == "respraft-sharded" else [own])
 
 
 def test_each_pod_has_a_configuration(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,10 +61,11 @@ def test_each_pod_has_a_configuration(tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.requires_tool("systemd-analyze")
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    unit = tmp_path / "respraft.service"
-    text = (CONF / unit.name).read_text().replace("/opt/respraft/bin/respraft", "/bin/true")
-    unit.write_text(text)
+@pytest.mark.parametrize("name", ["respraft.service", "respraft@.service"])
+def test_systemd_accepts_the_unit(tmp_path: Path, name: str) -> None:
+    text = (CONF / name).read_text().replace("/opt/respraft/bin/respraft", "/bin/true")
+    (tmp_path / name).write_text(text)
+    unit = tmp_path / name.replace("@", "@2")
     done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
 

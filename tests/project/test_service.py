@@ -2,6 +2,9 @@
 
 import re
 import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +15,8 @@ from respraft.exit_codes import EXIT_ADDRESS_MISSING
 from respraft.net.resolver import LookupFailed
 from respraft.node.preflight import AddressMissing, not_usable
 from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.eventually import eventually
+from tests.integration.ports import LOOPBACK, free_base
 
 UNIT: Final = (REPOSITORY / "conf/respraft.service").read_text(encoding="utf-8")
 SETTINGS: Final = dict(re.findall(r"^(\w+)=(.*)$", UNIT, re.MULTILINE))
@@ -38,3 +43,22 @@ def test_the_service_may_create_files_next_to_its_configuration() -> None:
     [step] = [shlex.split(line) for line in re.findall(r"^# +(install -d .*)$", UNIT, re.MULTILINE)]
     assert (step[-1], step[step.index("-o") + 1]) == (directory, SETTINGS["User"])
     assert directory in SETTINGS["ReadWritePaths"].split()
+
+
+def test_two_instances_of_the_template_share_one_configuration(tmp_path: Path) -> None:
+    [line] = re.findall(
+        r"^ExecStart=\S+ (.*)", (REPOSITORY / "conf/respraft@.service").read_text(), re.MULTILINE
+    )
+    port = free_base([10, 100, 110, 200, 210])
+    (tmp_path / "respraft.toml").write_text(
+        f'[node]\ndata_dir = "{tmp_path}"\nper_host = 2\n[client]\nlisten = "{LOOPBACK}:{port}"\n'
+    )
+    with ExitStack() as stack:
+        for instance in "12":
+            words = line.replace("%i", instance).replace("/etc/respraft", str(tmp_path)).split()
+            process = subprocess.Popen([sys.executable, "-m", "respraft", *words], cwd=REPOSITORY)
+            stack.callback(stack.enter_context(process).kill)
+        eventually(
+            lambda: main.main(["shard", "create", f"{LOOPBACK}:{port}", f"{LOOPBACK}:{port + 10}"]) == 0
+        )
+    assert sorted(each.parent.name for each in tmp_path.glob("*/raft")) == ["group-1", "group-2"]
