@@ -36,7 +36,7 @@ time on the event loop, which writes the metrics."""
 
 assert _SHOWN[-1] < BUCKETS
 
-SLOW_MOVE_S: Final = 10.0
+SLOW_MOVE_S: Final = 5.0
 """Only an older move has its slots in a label. Otherwise each scrape of a rebalance would add a series."""
 
 

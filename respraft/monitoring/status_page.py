@@ -24,7 +24,7 @@ import msgspec
 
 from respraft import version as build
 from respraft.engine.catalog.definition import Definition
-from respraft.keyspace.shard_map import ShardMap
+from respraft.keyspace.shard_map import ShardMap, SlotRange
 from respraft.logs import printable
 from respraft.monitoring.cluster_events import ClusterEvent, ClusterEvents
 from respraft.monitoring.node_reports import Report, Reports
@@ -50,6 +50,9 @@ HISTORY_S: Final = 300
 
 _HIDDEN: Final = "its address"
 """What unauthenticated visitors read in place of an address."""
+
+_HIDDEN_OBSTACLE: Final = "log in to see why"
+"""The reason why a plan waits may have an address."""
 
 _COMMAND: Final = b"RAFT.EVENTS"
 
@@ -82,6 +85,33 @@ class GroupRow(msgspec.Struct):
     """Whether it answers. For the own group: whether it serves."""
     ready_nodes: int
     nodes: int
+    ranges: list[tuple[int, int]]
+    """The first and the last slot of each."""
+
+
+class OpenMove(msgspec.Struct):
+    """The move in which a group takes part."""
+
+    first: int
+    last: int
+    source: int
+    """0: the group only purges keys, after `shard repair`."""
+    target: int
+    phase: str
+    age_s: int
+
+
+class Moves(msgspec.Struct):
+    """What the group of the node does with its slots. It does not know the plans of other groups."""
+
+    open: OpenMove | None
+    planned: tuple[SlotRange, ...]
+    """Each with its target."""
+    left: int
+    total: int
+    """The most slots that this node has seen in the plan."""
+    skipped: list[int]
+    obstacle: str
 
 
 class Figures(msgspec.Struct):
@@ -109,6 +139,7 @@ class Figures(msgspec.Struct):
     group: int = 0
     """That of the node. 0: the cluster is not sharded."""
     groups: list[GroupRow] = []
+    moves: Moves | None = None
 
 
 class StatusPage:
@@ -127,6 +158,7 @@ class StatusPage:
         admits: Callable[[str, str, str], bool],
         monotonic_s: Callable[[], float] = time.monotonic,
         shard_map: Callable[[], ShardMap | None] = lambda: None,
+        wall_ms: Callable[[], int] = lambda: 0,
     ) -> None:
         """Begin without a history.
 
@@ -141,6 +173,7 @@ class StatusPage:
             admits: Returns whether a visitor may see everything (`Visitors.admits`).
             monotonic_s: The clock for rates.
             shard_map: Returns the map of a sharded cluster.
+            wall_ms: Returns the cluster's Unix time, for the age of a move.
         """
         self._reports = reports
         self._events = events
@@ -152,6 +185,8 @@ class StatusPage:
         self._admits = admits
         self._monotonic_s = monotonic_s
         self._shard_map = shard_map
+        self._wall_ms = wall_ms
+        self._planned_most = 0
         self._history: deque[tuple[int, float | None]] = deque(maxlen=HISTORY_S)
         self._last = monotonic_s(), writes(), *_write_times()
         self._own_write_ms = 0.0
@@ -177,6 +212,9 @@ class StatusPage:
         slowest_ms = max(report.write_ms for report in [own, *self._nodes(own, status)])
         rate = (writes - writes_then) / (now_s - then_s)
         self._history.append((round(rate), round(slowest_ms, 2) or None))
+        if (known := self._shard_map()) is not None:
+            left = known.plan.count_slots()
+            self._planned_most = max(self._planned_most, left) if left else 0
         self._made.clear()
 
     def nodes(self) -> list[NodeView]:
@@ -236,6 +274,23 @@ class StatusPage:
             events=self._events.last(status.node_id, [node.id for node in nodes]) if everything else None,
             group=0 if known is None else known.group,
             groups=[] if known is None else _group_rows(known, works=verdict.works, everything=everything),
+            moves=None if known is None else self._moves(known, everything=everything),
+        )
+
+    def _moves(self, known: ShardMap, *, everything: bool) -> Moves:
+        move, plan, shown = known.move, known.plan, None
+        if move is not None:
+            age_s = int(move.age_s(self._wall_ms()))
+            shown = OpenMove(move.first, move.last, move.source, move.target, move.phase.value, age_s)
+        obstacle = plan.obstacle if plan.ranges or move else ""
+        left = plan.count_slots()
+        return Moves(
+            open=shown,
+            planned=plan.ranges,
+            left=left,
+            total=max(left, self._planned_most),
+            skipped=[slot for slot in plan.skipped if known.owns(slot, slot)],
+            obstacle=printable(obstacle) if everything or not obstacle else _HIDDEN_OBSTACLE,
         )
 
     def _own(self) -> Report:
@@ -263,6 +318,7 @@ def _group_rows(known: ShardMap, *, works: bool, everything: bool) -> list[Group
             works if group == known.group else group not in known.silent,
             known.count_ready(group),
             len(card.nodes),
+            [(each.first, each.last) for each in known.ranges_of(group)],
         )
         for group, card in known.cards.items()
         if not card.is_removed
@@ -348,6 +404,7 @@ def page_of(server: Server) -> StatusPage:
         writes=lambda: server.replica.counters.commands_applied,
         admits=Visitors(server.accounts, server.gate, server.limited_log.warn).admits,
         shard_map=lambda: server.slots.map if server.slots is not None else None,
+        wall_ms=server.stats.wall_ms,
     )
     server.stats.reports = page.nodes
     return page

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from tests.integration.cluster import REPOSITORY, Cluster
 from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK, free_ports
 
 _ALERTS: Final = REPOSITORY / "conf/alerts.yml"
@@ -23,7 +24,7 @@ global: {{scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 250ms}}
 rule_files: [alerts.yml]
 scrape_configs:
   - job_name: any-name
-    static_configs: [{{targets: {targets}}}]
+    static_configs: {targets}
 """
 
 
@@ -51,13 +52,18 @@ class Prometheus:
 
 
 @contextmanager
-def prometheus(cluster: Cluster, directory: Path) -> Iterator[Prometheus]:
+def prometheus(cluster: Cluster | Sharded, directory: Path) -> Iterator[Prometheus]:
     """Run Prometheus until all nodes were scraped, and then until the end of the block.
 
     Conditions need not last: the rules are those of operators with `for: 0s`.
     """
     directory.mkdir()
-    targets = [f"{LOOPBACK}:{node.http_port}" for node in cluster.nodes.values()]
+    groups = cluster.groups if isinstance(cluster, Sharded) else {"": cluster}  # An empty label is none.
+    targets = [
+        {"targets": [f"{LOOPBACK}:{node.http_port}"], "labels": {"group": str(number)}}
+        for number, group in groups.items()
+        for node in group.nodes.values()
+    ]
     (directory / "prometheus.yml").write_text(_CONFIGURATION.format(targets=json.dumps(targets)))
     rules = re.sub(r"\bfor: \w+", "for: 0s", _ALERTS.read_text(encoding="utf-8"))
     (directory / "alerts.yml").write_text(rules, encoding="utf-8")

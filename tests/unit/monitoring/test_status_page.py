@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from respraft.config import ClientConfig
+from respraft.keyspace.shard_map import Card, GroupNode, Move, Phase, Plan, ShardMap, SlotRange
 from respraft.monitoring.cluster_events import ClusterEvents
 from respraft.monitoring.node_reports import Reports
 from respraft.monitoring.status_page import HISTORY_S, PERIOD_S, StatusPage, Visitors
@@ -33,6 +34,7 @@ class Page:
         self.writes = 0
         self.status = STATUS
         self.log = EventLog()
+        self.map: ShardMap | None = None
         self.page = StatusPage(
             Reports(lambda _to, _data: None, applied_index=lambda: self.status.applied_index),
             ClusterEvents(self.log, lambda _to, _data: None),
@@ -43,7 +45,15 @@ class Page:
             writes=lambda: self.writes,
             admits=lambda _host, _site, _authorization: True,
             monotonic_s=lambda: self.now_s,
+            shard_map=lambda: self.map,
+            wall_ms=lambda: round(1000 * self.now_s),
         )
+
+    def shard(self, plan: Plan, move: Move | None = None) -> None:
+        """Let the node be in group 1, which has all slots. A second passes."""
+        cards = {n: Card(n, STATUS.origin, 1, 1, (GroupNode(1, "h:1", "h:2", True),)) for n in (1, 2)}
+        self.map = ShardMap("name", (SlotRange(0, 16383, 1),), cards, group=1, plan=plan, move=move)
+        self.tick()
 
     def tick(self, writes: int = 0) -> None:
         self.now_s += PERIOD_S
@@ -62,6 +72,23 @@ def test_the_page_shows_all_members_and_the_verdict() -> None:
     assert figures["headline"] == "The cluster does not work."
     assert "Start the missing nodes" in figures["findings"][0]
     assert "If node 2 or node 3 runs" in figures["findings"][-1]
+
+
+def test_the_progress_of_a_plan_counts_from_its_beginning() -> None:
+    page, seen = Page(), []
+    for ranges in ([SlotRange(0, 99, 2)], [SlotRange(70, 99, 2)], [], [SlotRange(0, 9, 2)]):
+        page.shard(Plan(tuple(ranges)))
+        seen.append((page.figures()["moves"]["left"], page.figures()["moves"]["total"]))
+    assert seen == [(100, 100), (30, 100), (0, 0), (10, 10)]
+
+
+def test_only_users_see_why_a_move_waits() -> None:
+    page = Page()
+    page.now_s = 7.0
+    page.shard(Plan(obstacle="10.0.0.2:7101: no answer"), Move(Phase.GIVEN, 0, 9, 1, 1, 2, began_ms=1000))
+    moves = page.figures()["moves"]
+    assert (moves["obstacle"], moves["open"]["age_s"]) == ("10.0.0.2:7101: no answer", 7)
+    assert "10.0.0.2" not in json.dumps(page.figures(everything=False))
 
 
 def test_unauthenticated_visitors_see_no_address_and_no_event() -> None:
