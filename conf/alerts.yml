@@ -364,10 +364,11 @@ groups:
             Its slots may be unavailable. Both groups need a leader and must reach each other: see
             `respraft shard status`. The move then ends by itself.
 
+      # resets() counts how often the number has fallen.
       - alert: RespraftPlanStalled
         expr: >-
           max by (job, namespace, group) (
-          respraft_shard_planned_slots and changes(respraft_shard_planned_slots[5m]) == 0 and respraft:serving) > 0
+          respraft_shard_planned_slots and resets(respraft_shard_planned_slots[5m]) == 0 and respraft:serving) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
