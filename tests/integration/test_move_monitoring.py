@@ -1,4 +1,4 @@
-"""A real Prometheus and a real browser show a move whose target hangs."""
+"""A real Prometheus and a real browser show a move whose target hangs, and then dies."""
 
 from functools import partial
 
@@ -40,6 +40,7 @@ def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
             assert counted in groups[1].http(1, "/metrics")[1]
             client.config_resetstat()
 
+        groups[2].kill(1)
         labels = f'group="1", source="1", target="2", phase="cancelled", slots="{SLOT}-{SLOT}"'
         eventually(lambda: monitor.query(f"respraft_shard_move_age_seconds{{{labels}}}"))
         for expression in [*of_panels, *expressions_of_the_alerts()]:
@@ -57,7 +58,8 @@ def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
         assert f"The moves wait: {LOOPBACK}:{groups[2].nodes[1].peer_port}" in text
         assert "--max-pause : 77." in text
 
-        groups[2].resume(1)
+        client.unlink(KEY)
+        groups[2].start()
         eventually(lambda: "respraft_shard_planned_slots 0.0" in groups[1].http(1, "/metrics")[1])
         eventually(lambda: "respraft_shard_move_age_seconds{" not in groups[1].http(1, "/metrics")[1])
         for outcome in ("given", "cancelled"):
