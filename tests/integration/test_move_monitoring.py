@@ -55,7 +55,7 @@ def test_a_stuck_move_is_shown_and_counted_until_it_ends(tmp_path):
         assert "Group 1 8,192 Group 2 8,192 0 16,383" in text
         assert f"Slot {SLOT} moves from group 1 to group 2: cancelled" in text
         assert "Group 1 gives slots to group 2: 1,000 of 1,000 left." in text
-        assert f"The moves wait: {LOOPBACK}:{groups[2].nodes[1].peer_port}" in text
+        assert f"The moves wait: group 2: {LOOPBACK}:{groups[2].nodes[1].peer_port}" in text
         assert "--max-pause : 77." in text
 
         client.unlink(KEY)
