@@ -15,11 +15,13 @@ from typing import BinaryIO, Final
 
 from msgspec import structs
 
-from respraft.cli.connect import reach_for_all_databases, refuse_sharded, servers_of, sources_of
+from respraft.cli.connect import is_sharded, reach_for_all_databases, servers_of, sources_of
 from respraft.cli.connection_options import names_server
 from respraft.cli.data_verify import Export, Snapshots, verify
-from respraft.cli.output import plural, say, warn
+from respraft.cli.output import Failed, plural, say, warn
+from respraft.cli.paused_moves import paused_moves
 from respraft.cli.progress import shown, status
+from respraft.cli.shard_groups import all_groups, first_group, newest_ranges
 from respraft.config.secrets import read_password
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, EXIT_WRONG
@@ -38,6 +40,7 @@ from respraft.migration.import_files import (
 from respraft.migration.importer import COMMANDS, KEYS, Importer
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.psync import Replica
+from respraft.migration.router import Router
 from respraft.migration.settings import Settings
 from respraft.migration.shards import ShardImporter
 from respraft.migration.source import ALL_SLOTS, Shard, Source, identity_of, open_source
@@ -70,9 +73,17 @@ def run_import(arguments: argparse.Namespace, export_of: Callable[[Server, Binar
             if source is None:
                 return run.verify(run.checked_files(), export)
             with _naming(source.name):
-                return run.verify(run.snapshots_of(source), export, server)
-        except (KeyboardInterrupt, ServerFailed, StorageFailed, BadValue, ConfigError, OSError) as error:
-            if run.target.is_touched:
+                return run.verify(run.snapshots_of(source), export, rechecks=True)
+        except (
+            KeyboardInterrupt,
+            Failed,
+            ServerFailed,
+            StorageFailed,
+            BadValue,
+            ConfigError,
+            OSError,
+        ) as error:
+            if any(part.is_touched for part in run.target.parts):
                 run.show_failure(error)
                 return EXIT_FAILED
             if not isinstance(error, BadValue):
@@ -103,7 +114,6 @@ def _both_ends(arguments: argparse.Namespace) -> tuple[list[Server], Server]:
     if {each.address for each in sources} & {each.address for each in servers}:
         raise ConfigError("the source and the cluster have the same address. Name a node after the source")
     server = reach_for_all_databases(servers)
-    refuse_sharded(server, "Copy the keys with DUMP and RESTORE, through a client in Cluster mode")
     if not names_server(arguments):  # Redis has the same default address, and its keys would be replaced.
         with Connection(server) as connection:
             connection.raft_status()
@@ -142,17 +152,40 @@ class _Import:
         self, arguments: argparse.Namespace, server: Server, scratch: Path, stack: contextlib.ExitStack
     ) -> None:
         """Connect to the cluster. `stack` gets what must be closed."""
-        connection = stack.enter_context(Connection(server))
-        self.target: Final = Target(connection)
-        connection.allow_silence(SILENCE_S)
         self._arguments = arguments
         self._server = server
         self._scratch = scratch
         self._stack = stack
+        self._nodes: list[Server] = []  # That of each of `target.parts`.
+        self.target: Final = self._router() if is_sharded(server) else self._target_at(server)
         self._importer = Importer(self.target, scratch)
         self._verifies: bool = arguments.verify or arguments.verify_after
-        self._hold: Hold | None = None
+        self._holds: list[Hold] = []
+        self._late_writes: LateWrites | None = None
         self._has_ended = False
+
+    def _target_at(self, server: Server) -> Target:
+        connection = self._stack.enter_context(Connection(server))
+        target = Target(connection)
+        connection.allow_silence(SILENCE_S)
+        self._nodes.append(server)
+        return target
+
+    def _router(self) -> Router:
+        if _imports(self._arguments):
+            groups = self._stack.enter_context(paused_moves(self._server)).groups
+        else:
+            groups = all_groups(first_group([self._server]))
+        targets = {number: self._target_at(group.server) for number, group in groups.items()}
+        return Router(targets, newest_ranges([group.map for group in groups.values()]))
+
+    def _refuse_other_databases(self, name: str, databases: Collection[int]) -> None:
+        if others := [str(number) for number in sorted(databases) if number]:
+            raise ConfigError(
+                f"{name} has keys in database {', '.join(others)}, and a sharded cluster has only database "
+                "0. Move or delete them in the source, or import into a cluster that is not sharded. Nothing "
+                "was changed"
+            )
 
     def check_permissions(self) -> None:
         """Refuse a verification that would fail only after the source has made its snapshot."""
@@ -162,15 +195,17 @@ class _Import:
     def import_and_verify(self, source: Source | None, export: Export) -> int:
         """Import a running server, or else the files. Verify if the arguments say so."""
         imported = self._import_files() if source is None else self._follow(source)
-        if self._hold is not None:
-            self._hold.end()
+        for hold in self._holds:
+            hold.end()
         self._has_ended = True
         code = self._show_result(follows=source is not None)
         return max(code, self.verify(imported, export)) if self._verifies else code
 
-    def verify(self, source: list[Checked] | Snapshots, export: Export, node: Server | None = None) -> int:
+    def verify(self, source: list[Checked] | Snapshots, export: Export, *, rechecks: bool = False) -> int:
         allows = self._arguments.allow_incomplete
-        return verify(source, export, self._scratch, allows_incomplete=allows, node=node)
+        return verify(
+            source, export, self._scratch, allows_incomplete=allows, nodes=self._nodes if rechecks else ()
+        )
 
     def checked_files(self) -> list[Checked]:
         """Return the files of the source, after reading them once."""
@@ -221,10 +256,13 @@ class _Import:
         """Prepare the import. Commands of the source may renew keys whose TTL has ended."""
         self._importer.keeps_expired = with_commands
         try:
-            self._hold = self._stack.enter_context(contextlib.closing(Hold(self._server, self.target)))
+            for node, part in zip(self._nodes, self.target.parts, strict=True):
+                self._holds.append(self._stack.enter_context(contextlib.closing(Hold(node, part))))
         except NoHold as reason:
             if with_commands:
-                self.target.late_writes = LateWrites()
+                self._late_writes = LateWrites()
+                for part in self.target.parts:
+                    part.late_writes = self._late_writes
                 warn(
                     f"{reason}. Until then, the cluster expires keys during an import. Those that "
                     "may be lost by that will be listed"
@@ -233,6 +271,8 @@ class _Import:
 
     def _import_files(self) -> list[Checked]:
         files, name = self.checked_files(), self._arguments.source
+        if isinstance(self.target, Router):
+            self._refuse_other_databases(name, {number for file in files for number in file.databases})
         with _naming(name):
             self._begin(with_commands=has_commands(files))
             if has_commands(files):
@@ -245,6 +285,8 @@ class _Import:
         """Follow a running source. If the copy is to be verified, return snapshots that it must equal."""
         for shard in source.shards:  # Following needs this permission.
             source.replication(shard.server)
+        if isinstance(self.target, Router):
+            self._refuse_other_databases(source.name, source.databases())
         settings = Settings(source, must_read=self._arguments.copy_settings)
         self._begin(with_commands=True)
         with _naming(source.name):
@@ -309,7 +351,7 @@ class _Import:
         """Follow until Ctrl-C, or until the copy is equal. Return how many bytes it is behind."""
         stopped_s: float | None = None
         told = was_stopped = False
-        target, hold = self.target, self._hold
+        target = self.target
 
         def end(_number: int, _frame: object) -> None:
             nonlocal stopped_s
@@ -318,12 +360,12 @@ class _Import:
 
         def is_done(behind: int, behind_s: float) -> bool:
             nonlocal told, was_stopped
-            if hold is not None:
+            for hold in self._holds:
                 hold.check()
             omitted = target.omissions.counts.total() + len(self._in_doubt())
             if not behind_s and follower.absence is None and not told:
                 told = True
-                if hold is not None:
+                for hold in self._holds:
                     hold.confirm()
                 for line in target.omissions.lines():
                     print(line)
@@ -345,7 +387,7 @@ class _Import:
         return behind
 
     def _in_doubt(self) -> Collection[tuple[int | None, bytes]]:
-        return () if self.target.late_writes is None else self.target.late_writes.in_doubt
+        return () if self._late_writes is None else self._late_writes.in_doubt
 
     def _show_result(self, *, follows: bool) -> int:
         done, omissions = self.target.done, self.target.omissions

@@ -3,7 +3,7 @@
 import contextlib
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypeAlias
 
@@ -38,7 +38,7 @@ def verify(
     scratch: Path,
     *,
     allows_incomplete: bool,
-    node: Server | None = None,
+    nodes: Sequence[Server] = (),
 ) -> int:
     """Compare files, or the snapshots of a running source, with the cluster. Return the exit code.
 
@@ -47,7 +47,7 @@ def verify(
         export: Called after the source's snapshots have begun.
         scratch: A directory with space for the data of both.
         allows_incomplete: What no import can copy is no difference.
-        node: Of the cluster, if keys that differ are to be read again from both sides.
+        nodes: One of each group, if keys that differ are to be read again from both sides.
     """
     with contextlib.ExitStack() as stack:
         copy = stack.enter_context((scratch / "copy.rdb").open("w+b"))
@@ -66,11 +66,13 @@ def verify(
                 with path.open("rb") as file:
                     _add(comparison, file, is_source=True)
         _add(comparison, copy, is_source=False)
-        if comparison.compare() and node is not None and isinstance(source, Snapshots):
+        if comparison.compare() and nodes and isinstance(source, Snapshots):
             source.source.refresh()
             masters = [(each, stack.enter_context(Connection(each.server))) for each in source.source.shards]
             with counted("Comparing again: keys that differ", None) as advance:
-                comparison.recheck(masters, stack.enter_context(Connection(node)), advance)
+                comparison.recheck(
+                    masters, [stack.enter_context(Connection(node)) for node in nodes], advance
+                )
         return _show(comparison, comparison.differences(), allows_incomplete=allows_incomplete)
 
 

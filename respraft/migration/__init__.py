@@ -3,6 +3,7 @@
 export.py        writes an RDB file from a snapshot of a node or from a backup
 commands.py      turns the entries of an RDB file into commands, and divides large commands
 target.py        sends commands to a node in batches, and repeats those that it has not executed
+router.py        sends each command to the group of a sharded cluster that owns its slot
 omissions.py     what an import has left out
 importer.py      imports RDB entries, and the commands of an AOF or a replication stream
 import_files.py  checks and imports an RDB file, an AOF, or a directory of them

@@ -102,9 +102,15 @@ class Comparison:
         return self._count()
 
     def recheck(
-        self, sources: Sequence[tuple[Shard, Connection]], copy: Connection, advance: Callable[[int], object]
+        self,
+        sources: Sequence[tuple[Shard, Connection]],
+        copy: Sequence[Connection],
+        advance: Callable[[int], object],
     ) -> None:
-        """Drop the differences that two running servers no longer have. Raises ServerFailed."""
+        """Drop the differences that running servers no longer have. `copy` has a node of each group.
+
+        Raises ServerFailed.
+        """
         for number, pause_s in enumerate(PAUSES_S):
             if not 0 < self._count() <= RECHECKED_MAX:
                 return
@@ -162,10 +168,15 @@ class Comparison:
             yield page
             last = page[-1].number
 
-    def _read_again(self, page: list[_Difference], source: Connection, copy: Connection) -> bool:
+    def _read_again(self, page: list[_Difference], source: Connection, copy: Sequence[Connection]) -> bool:
         """Update some differences. Tell whether either side has changed."""
         now_ms, has_moved = time.time_ns() // 1_000_000, False
-        sides = _read(source, page, now_ms, by_ttl=self._has_relative_ttls), _read(copy, page, now_ms)
+        sides: list[dict[int, bytes | None]] = [
+            _read(source, page, now_ms, by_ttl=self._has_relative_ttls),
+            {},
+        ]
+        for group in copy:  # Those that lack the slot answer MOVED.
+            sides[1] |= _read(group, page, now_ms)
         for each in page:
             if all(each.number in side for side in sides):
                 first, second = [side[each.number] for side in sides]

@@ -1,18 +1,17 @@
 """Imports an RDB file, an AOF, or a directory with a manifest. All is checked before anything changes."""
 
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from respraft.config.values import ConfigError
-from respraft.keyspace.record import DATABASES
 from respraft.migration.commands import keys_named
 from respraft.migration.importer import Importer, selected
+from respraft.migration.router import Router
 from respraft.migration.target import Target
 from respraft.rdb.aof import MANIFEST_BYTES_MAX, files_of_manifest, read_commands
-from respraft.rdb.file_reader import MAGIC, RdbReader
+from respraft.rdb.file_reader import MAGIC, Entry, RdbReader
 from respraft.rdb.primitives import BadValue
 
 Advance = Callable[[int], object]
@@ -24,6 +23,8 @@ class Checked(NamedTuple):
     path: Path
     commands_at: int
     size: int
+    databases: frozenset[int] = frozenset()
+    """Those in which it has or names keys."""
 
 
 def find_files(source: Path) -> list[Path]:
@@ -56,21 +57,24 @@ def size_of(path: Path) -> int:
 
 def check(path: Path, advance: Advance) -> Checked:
     """Read a file to its end. Raises BadValue if it is damaged."""
-    size, position = size_of(path), 0
+    size, position, database = size_of(path), 0, 0
+    databases: set[int] = set()
     with _opened(path) as file:
         head = file.read(6)
         file.seek(0)
         if head.startswith(MAGIC):
             reader = RdbReader(file, size)
-            deque(reader.items(advance), 0)
+            databases = {item.database for item in reader.items(advance) if isinstance(item, Entry)}
             position = reader.position
         elif not head.startswith((b"*", b"#")) and (head or path.suffix != ".aof"):
             raise BadValue("it is not an RDB file, and no AOF: these begin with REDIS, VALKEY or a command")
     checked = Checked(path, position, size)
     for args in _commands(checked, advance):
         if args[0].upper() == b"SELECT":
-            selected(args)
-    return checked
+            database = selected(args)
+        elif database not in databases and keys_named(database, args):
+            databases.add(database)
+    return checked._replace(databases=frozenset(databases))
 
 
 def has_commands(files: list[Checked]) -> bool:
@@ -89,9 +93,14 @@ def import_files(files: list[Checked], importer: Importer, advance: Advance) -> 
         importer.target.finish()
 
 
-def delete_named_keys(files: list[Checked], target: Target) -> None:
+def delete_named_keys(files: list[Checked], target: Target | Router) -> None:
     """Delete the keys that the commands name. INCR or RPUSH would add to what the cluster has."""
-    filled = {number for number in range(DATABASES) if target.read(number, [[b"DBSIZE"]]) != [0]}
+    filled = {
+        number
+        for part in target.parts
+        for number in target.databases
+        if part.read(number, [[b"DBSIZE"]]) != [0]
+    }
     for file in files if filled else ():
         database = 0
         for args in _commands(file, lambda _size: None):

@@ -4,6 +4,7 @@ import re
 from typing import Any, Final
 
 from respraft.migration.commands import Command
+from respraft.migration.router import Router
 from respraft.migration.source import Source, refusal
 from respraft.migration.target import Target
 from respraft.net.client import ServerError, ServerRefused, text_of
@@ -39,7 +40,7 @@ class Settings:
                     for name, rules in _users(reply).items():
                         self._users.setdefault(name, set()).add(rules)
 
-    def copy(self, target: Target, own_user: str) -> list[str]:
+    def copy(self, target: Target | Router, own_user: str) -> list[str]:
         """Copy the settings, and return what was copied. What the cluster refuses becomes an omission.
 
         The users `default` and `own_user` stay as they are: the nodes and the import log in with them.
@@ -65,7 +66,7 @@ class Settings:
                 command[4:] = [each for each in command[4:] if each != rule]
                 reply = target.ask(command)
             if not isinstance(reply, ServerError):
-                target.is_touched = True
+                target.parts[0].is_touched = True
                 without = f", without its rules for unknown commands: {' '.join(dropped)}" if dropped else ""
                 copied.append(f"the {kind} {text_of(name)}{without}")
             elif str(reply).startswith("NOPERM"):
@@ -77,7 +78,7 @@ class Settings:
                 target.omissions.add(kind, None, name, str(reply))
         return copied
 
-    def left(self, target: Target, *, has_copied: bool) -> list[str]:
+    def left(self, target: Target | Router, *, has_copied: bool) -> list[str]:
         """Return a warning for each setting of the source that the cluster lacks."""
         present, warnings = _users(target.ask([b"ACL", b"LIST"])), []
         names = [
@@ -108,7 +109,7 @@ def _idle_rule(reply: Any) -> bytes | None:
     return found[1].encode() if found else None
 
 
-def _ask_events(target: Target) -> Any:
+def _ask_events(target: Target | Router) -> Any:
     return target.ask([b"CONFIG", b"GET", EVENTS.encode()])
 
 

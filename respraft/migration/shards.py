@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from respraft.keyspace.record import DATABASES
 from respraft.migration.commands import keys_named
 from respraft.migration.importer import COMMANDS, Importer
 from respraft.migration.omissions import Omissions
+from respraft.migration.router import Router
 from respraft.migration.source import Shard, slot_moves
 from respraft.migration.target import Target
 from respraft.net.client import ServerError
@@ -22,7 +22,7 @@ _OF_RESHARDING: Final = frozenset({b"CLUSTER", b"TRIMSLOTS", b"SFLUSH"})
 class ShardImporter(Importer):
     """Changes only the keys in the slots of its shard."""
 
-    def __init__(self, shard: Shard, target: Target, scratch: Path) -> None:
+    def __init__(self, shard: Shard, target: Target | Router, scratch: Path) -> None:
         super().__init__(target, scratch, keeps_expired=True)
         self._shard = shard
         self._target = target
@@ -32,9 +32,10 @@ class ShardImporter(Importer):
         if name in _OF_RESHARDING:
             raise slot_moves(self._shard.source)
         if name in (b"FLUSHALL", b"FLUSHDB"):
-            for database in range(DATABASES):
+            for database in self._target.databases:
                 if name == b"FLUSHALL" or database == self.database:
-                    self._flush(database)
+                    for part in self._target.parts:
+                        self._flush(part, database)
             self._target.done[COMMANDS] += 1
         elif name == b"FUNCTION" and len(args) > 2:
             self._change_library(args)
@@ -44,14 +45,14 @@ class ShardImporter(Importer):
     def _wanted(self, items: Iterable[Item]) -> Iterable[Item]:
         return served(self._shard, items, self.target.omissions)
 
-    def _flush(self, database: int) -> None:
-        target, cursor = self._target, b"0"
+    def _flush(self, target: Target, database: int) -> None:
+        cursor = b"0"
         while True:
             [(cursor, keys)] = target.read(
                 database, [[*target.wrapper, b"SCAN", cursor, b"COUNT", SCAN_KEYS]]
             )
             if own := [key for key in keys if self._shard.has(key)]:
-                target.send(database, [b"DEL", *own], ordered=True, held=True)
+                self._target.send(database, [b"DEL", *own], ordered=True, held=True)
             if cursor == b"0":
                 return
 

@@ -110,6 +110,11 @@ class Source:
             raise ServerRefused(f"{server.address} does not tell its replication offset. {_USE_A_FILE}")
         return info
 
+    def databases(self) -> set[int]:
+        """Return those that have keys, as far as the user may ask. Raises ServerFailed."""
+        replies = [text_of(self.ask(shard.server, "INFO", "keyspace")) for shard in self.shards]
+        return {int(number) for reply in replies for number in re.findall(r"db(\d+):keys=[1-9]", reply)}
+
     def _ask(self, connection: Connection, args: Sequence[str]) -> Any:
         try:
             reply = connection.ask(args)

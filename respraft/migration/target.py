@@ -4,7 +4,8 @@ The next batch is prepared while the node executes one. A node may answer BUSY t
 and execute later ones, so a repeated command would change its place. There are two kinds of batches:
 
 - *Independent* commands, each of which replaces another key, are a pipeline. Any of them can be repeated.
-- *Ordered* commands are a transaction. The node executes all of them or none.
+- *Ordered* commands are a transaction. The node executes all of them or none. In a sharded cluster, they are
+  one transaction for each slot.
 """
 
 import re
@@ -14,6 +15,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from respraft.compat import CURRENT, Compat, at_level
+from respraft.keyspace.record import DATABASES
 from respraft.migration.commands import Command, name_of
 from respraft.migration.late_writes import LateWrites
 from respraft.migration.omissions import Omissions
@@ -36,10 +38,10 @@ BUSY_S: Final = 3600.0
 ABSENT_S: Final = 30.0
 """How long a command is repeated while the node is busy, and while it has no leader or is starting."""
 
-_PATIENCE_S: Final = {"BUSY": BUSY_S, "CLUSTERDOWN": ABSENT_S, "LOADING": ABSENT_S}
+_PATIENCE_S: Final = {"BUSY": BUSY_S, "CLUSTERDOWN": ABSENT_S, "LOADING": ABSENT_S, "TRYAGAIN": ABSENT_S}
 """Errors that say that the command was not executed, and that pass."""
 
-_ENDS: Final = frozenset({"NOAUTH", "NOCLUSTER", "NOIMPORT", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
+_ENDS: Final = frozenset({"MOVED", "NOAUTH", "NOCLUSTER", "NOIMPORT", "NOPERM", "OOM", "TIMEOUT", "READONLY"})
 """Errors that say something about the node and not about the command. The next command would fail, too."""
 
 _MULTI: Final = packed([b"MULTI"])
@@ -53,6 +55,7 @@ class _Step(NamedTuple):
     command: Command
     data: bytes
     counts_as: str
+    slot: int = 0
 
 
 class _Parcel:
@@ -67,9 +70,20 @@ class _Parcel:
     def is_transaction(self) -> bool:
         return self.ordered and len(self.steps) > 1
 
+    def by_slot(self) -> "list[_Parcel]":
+        """Return parcels that can be repeated independently of each other."""
+        if not self.ordered:
+            return [self]
+        steps: dict[int, list[_Step]] = {}
+        for step in self.steps:
+            steps.setdefault(step.slot, []).append(step)
+        return [_Parcel(ordered=True, steps=own) for own in steps.values()]
+
 
 class Target:
     """The node that gets the data. All methods raise ServerFailed if the node does not work."""
+
+    databases: Final = range(DATABASES)
 
     def __init__(self, connection: Connection) -> None:
         """Take an open connection."""
@@ -84,18 +98,30 @@ class Target:
         """Gets each command that the node has executed."""
         self._connection = connection
         self._open = {ordered: _Parcel(ordered=ordered) for ordered in (False, True)}
-        self._in_flight: _Parcel | None = None
+        self._in_flight: list[_Parcel] = []
         self._selects = False  # The connection may have left database 0.
         limit = connection.ask(
             [b"CONFIG", b"GET", b"proto-max-bulk-len"]
         )  # The user may lack the permission.
         self._argument_bytes_max = int(limit[1]) if isinstance(limit, list) and limit else ARGUMENT_BYTES_MAX
 
+    @property
+    def parts(self) -> "list[Target]":
+        """A target for each group of the cluster, as `Router` has them."""
+        return [self]
+
     def send(
-        self, database: int, command: Command, *, ordered: bool, held: bool = False, counts_as: str = ""
+        self,
+        database: int,
+        command: Command,
+        *,
+        ordered: bool,
+        held: bool = False,
+        counts_as: str = "",
+        slot: int = 0,
     ) -> None:
-        """See `Destination.send`."""
-        step = _Step(database, command, packed(self.wrapper + command if held else command), counts_as)
+        """See `Destination.send`. Only the commands of one `slot` keep their order."""
+        step = _Step(database, command, packed(self.wrapper + command if held else command), counts_as, slot)
         most = self._argument_bytes_max
         if len(step.data) > most and any(isinstance(arg, bytes) and len(arg) > most for arg in command):
             reason = f"it has an element of more than {most} bytes. Raise client.bulk_bytes_max"
@@ -113,10 +139,14 @@ class Target:
         if is_full or batch.size >= BATCH_BYTES:
             self._flush(ordered=ordered)
 
-    def finish(self) -> None:
-        """Send everything, and wait for all replies."""
+    def flush(self) -> None:
+        """Send everything."""
         self._flush(ordered=False)
         self._flush(ordered=True)
+
+    def finish(self) -> None:
+        """Send everything, and wait for all replies."""
+        self.flush()
         self._settle()
 
     def read(self, database: int, commands: Sequence[Command]) -> list[Any]:
@@ -125,7 +155,7 @@ class Target:
         batch = _Parcel(ordered=False, steps=[_Step(database, each, packed(each), "") for each in commands])
         began_s = time.monotonic()
         while True:
-            self._transmit(batch)
+            self._transmit([batch])
             replies = self._receive(batch)
             errors = [
                 pair for pair in zip(batch.steps, replies, strict=True) if isinstance(pair[1], ServerError)
@@ -161,33 +191,39 @@ class Target:
         batch = self._open[ordered]
         if batch.steps:
             self._settle()
-            self._open[ordered], self._in_flight, self.is_touched = _Parcel(ordered=ordered), batch, True
-            self._transmit(batch)
+            self._open[ordered], self.is_touched = _Parcel(ordered=ordered), True
+            self._in_flight = batch.by_slot()
+            self._transmit(self._in_flight)
 
     def _settle(self) -> None:
         """Wait until each command that was sent is executed or refused."""
-        batch, self._in_flight = self._in_flight, None
-        if batch is not None:
-            self._complete(batch)
+        batches, self._in_flight = self._in_flight, []
+        self._complete(batches)
 
-    def _complete(self, batch: _Parcel) -> None:
+    def _complete(self, batches: list[_Parcel]) -> None:
         began_s = time.monotonic()
-        while True:
-            replies = self._receive(batch)
-            if batch.is_transaction:
-                again = self._after_transaction(batch, replies, began_s)
-            else:
-                again = self._take(batch.steps, replies, began_s)
-            if not again:
-                return
-            if len(again) == len(batch.steps):
+        while batches:
+            received = [
+                (batch, self._receive(batch), self._connection.reply() if batch.is_transaction else None)
+                for batch in batches
+            ]
+            sent, batches = sum([len(batch.steps) for batch in batches]), []
+            for batch, replies, outcome in received:
+                if batch.is_transaction:
+                    again = self._after_transaction(batch, replies, outcome, began_s)
+                else:
+                    again = self._take(batch.steps, replies, began_s)
+                if again:
+                    batches.append(_Parcel(ordered=batch.ordered, steps=again))
+            if sum([len(batch.steps) for batch in batches]) == sent:
                 time.sleep(RETRY_S)
-            batch = _Parcel(ordered=batch.ordered, steps=again)
-            self._transmit(batch)
+            if batches:
+                self._transmit(batches)
 
-    def _after_transaction(self, batch: _Parcel, queued: list[Any], began_s: float) -> list[_Step]:
-        """Read the reply to EXEC. Return the steps to repeat."""
-        reply = self._connection.reply()
+    def _after_transaction(
+        self, batch: _Parcel, queued: list[Any], reply: Any, began_s: float
+    ) -> list[_Step]:
+        """Take the reply to EXEC. Return the steps to repeat."""
         if isinstance(reply, list):
             for step, own in zip(batch.sent, reply, strict=True):
                 if step is not None and self._take([step], [own], began_s):
@@ -202,7 +238,7 @@ class Target:
         if self._is_passing(batch.steps[0], reply, began_s):
             return batch.steps
         for step in batch.steps:  # They are too much together, and were undone.
-            alone = _Parcel(ordered=True, steps=[step])
+            alone = [_Parcel(ordered=True, steps=[step])]
             self._transmit(alone)
             self._complete(alone)
         return []
@@ -221,7 +257,10 @@ class Target:
                 self.omissions.add_refused(step.database, step.command, str(reply))
         return again
 
-    def _transmit(self, batch: _Parcel) -> None:
+    def _transmit(self, batches: list[_Parcel]) -> None:
+        self._connection.send([part for batch in batches for part in self._packed(batch)])
+
+    def _packed(self, batch: _Parcel) -> list[bytes]:
         parts: list[bytes] = []
         batch.sent = []
         database = None if self._selects else 0
@@ -232,7 +271,7 @@ class Target:
                 batch.sent.append(None)
             parts.append(step.data)
             batch.sent.append(step)
-        self._connection.send([_MULTI, *parts, _EXEC] if batch.is_transaction else parts)
+        return [_MULTI, *parts, _EXEC] if batch.is_transaction else parts
 
     def _receive(self, batch: _Parcel) -> list[Any]:
         """Return the reply to each step. In a transaction, that says whether it was queued."""

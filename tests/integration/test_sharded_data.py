@@ -14,13 +14,14 @@ import redis
 
 from respraft.cli.shard_groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
-from respraft.net.client import Server
+from respraft.net.client import Server, packed
+from tests.compat.redis_cluster import redis_cluster
 from tests.integration.cluster import REPOSITORY
-from tests.integration.commands import in_process
+from tests.integration.commands import done, in_process, refused, respraft
 from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK, free_base
-from tests.integration.redis import redis_server
+from tests.integration.redis import port_of, redis_server
 
 LIBRARY = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
 KEYS = {b"key:%d" % number: b"%d" % number for number in range(6000)}
@@ -169,3 +170,82 @@ def test_redis_loads_the_export_of_all_groups(saved, tmp_path, source):
         assert (client.dbsize(), client.mget(list(KEYS))) == (len(KEYS) + 1, list(KEYS.values()))
         assert client.fcall("one", 0) == 1
         assert 0 < client.ttl("lock") <= 600
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory):
+    with Sharded(tmp_path_factory.mktemp("pair"), nodes=1) as groups:
+        groups.start().create()
+        yield groups
+
+
+@pytest.fixture
+def empty(pair):
+    for number in pair.groups:
+        with pair[number].client(1) as client:
+            client.flushall()
+            client.function_flush()
+    return pair
+
+
+def following(stack, *words):
+    """Return an import that has caught up."""
+    process = started(stack, "import", *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    assert any(line.startswith("Up to date") for line in process.stdout)
+    return process
+
+
+def ended(process):
+    process.send_signal(signal.SIGINT)
+    return process.stdout.read(), process.wait()
+
+
+def test_a_file_is_routed_by_slot_and_its_library_goes_to_all_groups(saved, empty):
+    assert "no difference" in done("import", saved / "live.rdb", empty.addresses()[1], "--verify-after")
+    check_data(empty.port(1))
+    for group in empty.groups.values():
+        with group.client(1) as client:
+            assert client.fcall("one", 0) == 1
+
+
+def test_keys_of_other_databases_are_refused_before_any_write(empty, tmp_path):
+    commands = (["SET", "a", 1], ["SELECT", 3], ["SET", "b", 1])
+    (tmp_path / "some.aof").write_bytes(b"".join(map(packed, commands)))
+    with redis_server(tmp_path) as source, empty.client() as client:
+        source.pipeline(transaction=False).set("a", 1).set("b", 1).move("b", 3).save().execute()
+        for name in (tmp_path / "some.aof", tmp_path / "dump.rdb", f"{LOOPBACK}:{port_of(source)}"):
+            assert "keys in database 3" in refused("import", name, empty.addresses()[0])
+        assert client.dbsize(target_nodes=client.PRIMARIES) == 0
+
+
+def test_the_commands_of_one_server_are_divided_by_slot(empty, tmp_path):
+    with redis_server(tmp_path, "--repl-diskless-sync-delay", "0") as source, ExitStack() as stack:
+        both = f"{LOOPBACK}:{port_of(source)}", empty.addresses()[0]
+        source.mset({"old": 1, "a": 1, "b": 1})
+        process = following(stack, *both, "--verify-after")
+        writes = source.pipeline().set("c", 1).flushall().mset(KEYS).delete(*list(KEYS)[::7])
+        for number in range(3000):
+            writes.rpush(f"list:{number % 40}", number)
+        writes.mset({"a": 1, "b": 2}).function_load(LIBRARY).expire("a", 600).rename("b", "{b}2").execute()
+        output, code = ended(process)
+        assert (code, "no difference" in output) == (0, True), output
+        process = following(stack, *both)
+        source.rename("a", "b")
+        output, code = ended(process)
+        assert (code, "'a' in database 0: its keys are in different slots" in output) == (3, True), output
+        assert "2 differences" in respraft("import", "--verify", *both).stdout
+
+
+def test_a_redis_cluster_with_other_ranges_is_followed(empty, tmp_path):
+    ranges = [SlotRange(0, 2999, 1), SlotRange(3000, 16383, 2)]
+    with redis_cluster(tmp_path, ranges) as ports, ExitStack() as stack:
+        source = stack.enter_context(redis.RedisCluster(LOOPBACK, ports[0]))
+        source.config_set("repl-diskless-sync-delay", 0, target_nodes=source.PRIMARIES)
+        source.mset_nonatomic(dict(list(KEYS.items())[:500]))
+        process = following(stack, f"{LOOPBACK}:{ports[0]}", empty.addresses()[0], "--verify-after")
+        source.flushall(target_nodes=source.get_node(LOOPBACK, ports[1]))
+        for number in range(200):
+            source.incr(f"key:{number % 50}")
+        source.function_load(LIBRARY)
+        output, code = ended(process)
+        assert (code, "no difference" in output) == (0, True), output
