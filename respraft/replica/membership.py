@@ -131,10 +131,11 @@ class Membership:
     def origin(self) -> int:
         """Return the number that identifies this node's cluster (`Configuration.origin`); 0: none.
 
-        The configuration need not be committed, because a cluster is founded only once.
+        The configuration need not be committed, because a cluster is founded only once. That of
+        `respraft recover` counts from the start, before the node has elected itself.
         """
-        known = self._core.configurations.known()
-        return known[0].origin if known else 0
+        newest = self._core.configuration
+        return 0 if newest is None else newest.origin
 
     @property
     def founders(self) -> tuple[NodeId, ...]:

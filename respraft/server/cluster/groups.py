@@ -126,7 +126,6 @@ class Groups(EffectReceiver):
         self._status = status
         self._when_changed = when_changed
         self._ranges: object = None
-        self._replaced: tuple[object, bool] = (None, False)  # For a map.
         self._routes: defaultdict[int, _Route] = defaultdict(_Route)
         self._tasks: set[asyncio.Task[None]] = set()
         self.directory: Directory | None = None
@@ -211,9 +210,7 @@ class Groups(EffectReceiver):
     def is_replaced(self) -> bool:
         """Tell whether the map names another group in the place of this one. Then it serves nothing."""
         present = self.shard_map()
-        if self._replaced[0] is not present.cards:
-            self._replaced = present.cards, present.cards[present.group].origin != self._node.origin()
-        return self._replaced[1]
+        return present.cards[present.group].origin != self._node.origin()
 
     def now_s(self) -> float:
         return asyncio.get_running_loop().time()
