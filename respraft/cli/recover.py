@@ -15,8 +15,10 @@ recovered as well, are refused. They come back through `respraft repair --rejoin
 import secrets
 from contextlib import closing
 from dataclasses import dataclass
+from typing import Final
 
 from respraft.cli.entry_time import entries_up_to, written_at
+from respraft.cli.logged_moves import logged_moves
 from respraft.config import Config, ConfigError
 from respraft.raft.configuration import Configuration, Member
 from respraft.raft.message import KIND_CONFIGURATION, Entry
@@ -27,6 +29,11 @@ from respraft.storage.interface import LogStore
 from respraft.storage.log import open_log
 from respraft.storage.rejoin import forget_rollback
 from respraft.storage.state_files import read_stopped
+
+_SHARDED: Final = (
+    "\nThis is a group of a sharded cluster. It serves nothing until you run `respraft shard repair` with "
+    "one node of each group."
+)
 
 
 class RecoverRefused(ConfigError):
@@ -50,7 +57,7 @@ class Survivor:
         """Return what an operator must know to decide."""
         others = ", ".join([str(member.id) for member in self.members if member.id != self.node_id])
         return (
-            f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others}.\n"
+            f"Node {self.node_id} of cluster {self.cluster_id}. The other members are: {others or 'none'}.\n"
             f"Its last write is from {self.written_at}: term {self.term}, entry {self.index}.\n"
             "\n"
             "Writes that the other nodes have acknowledged without this node will be LOST.\n"
@@ -81,6 +88,7 @@ def recover(config: Config) -> str:
     """
     with closing(open_log(config.node.data_dir, config.node.id, config.cluster.id)) as log:
         survivor = _look(config, log)
+        is_sharded = logged_moves(config, log).is_sharded
         identity, before = log.identity(), _newest(config, log)
         own = before.member(survivor.node_id)
         peer, client = config.announced
@@ -107,7 +115,7 @@ def recover(config: Config) -> str:
         "start each with an empty data directory, without cluster.members, and with --join "
         f"{alone.client}. The old nodes are refused as they are; `respraft repair --rejoin --even-if-whole` "
         "prepares them."
-    )
+    ) + (_SHARDED if is_sharded else "")
 
 
 def _look(config: Config, log: LogStore) -> Survivor:
@@ -115,7 +123,8 @@ def _look(config: Config, log: LogStore) -> Survivor:
     configuration = _newest(config, log)
     if not configuration.members:
         raise RecoverRefused(f"the node in {config.node.data_dir} belongs to no cluster yet")
-    if configuration.ids() == {identity.node_id}:
+    # `skip` needs a recovery if the log has a move, also in a group of one node.
+    if configuration.ids() == {identity.node_id} and not logged_moves(config, log).last_index:
         raise RecoverRefused(
             f"node {identity.node_id} is the only member of its cluster. Start it with `respraft server`"
         )

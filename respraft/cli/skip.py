@@ -6,6 +6,8 @@ sequence stay. So the session goes on, and the next start applies the entry with
 Raft cannot see the difference between the two forms of the entry, so every member that has the entry needs
 the same change. A member that lacks the entry gets the empty one from the leader, whereas a list of
 entries to skip would have to reach every future member.
+
+In a sharded cluster, no entry is skipped that may change the outcome of a move (`logged_moves.py`).
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,6 +16,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from respraft.cli.entry_time import written_at
+from respraft.cli.logged_moves import logged_moves
 from respraft.config import Config, ConfigError
 from respraft.engine.acl.users import original
 from respraft.engine.multi import NAME as TRANSACTION
@@ -71,7 +74,7 @@ def look(config: Config, index: int, term: int) -> Poison:
     """Return an entry in the log of a stopped node. It has no commands if it was skipped already.
 
     Raises:
-        SkipRefused: The log has no such entry, or the node has applied it.
+        SkipRefused: The log has no such entry, the node has applied it, or a move may depend on it.
         StartRefused, StorageFailed: The data directory cannot be used.
     """
     with closing(_open(config)) as log:
@@ -138,6 +141,13 @@ def _look(config: Config, log: RocksLog, index: int, term: int) -> Poison:
         reason = error if entry.payload else "it is empty"
         raise SkipRefused(f"entry {index} cannot be skipped: {reason}. Nothing was changed") from error
     lines = _lines(_as_sent(commands, databases or [0] * len(commands)))
+    if lines and (moved := logged_moves(config, log).last_index) >= index:
+        raise SkipRefused(
+            f"entry {index} cannot be skipped yet: entry {moved} concerns the slots of this group, and "
+            "another group may know of it. Two groups could then serve one slot. Run `respraft recover` on "
+            "one member, repeat this command there, start that node, and run `respraft shard repair`. "
+            "Nothing was changed"
+        )
     return Poison(entry, lines, written_at(config, log, index, entry.time_ms))
 
 

@@ -1,0 +1,57 @@
+"""What the log of a stopped node has about the slots of a sharded cluster, for `skip` and `recover`.
+
+Some node may have applied an entry of a move, and told another group. So that entry must have the same effect
+when it is applied again. To drop an earlier entry can change it too: FREEZE fails if the end of an import is
+dropped, and STAGE if a FUNCTION LOAD is. Both groups could then serve the slots. After `recover` this does no
+harm, because the group serves nothing until `shard repair` has compared all owners.
+"""
+
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from respraft.cli.entry_time import entries_up_to
+from respraft.config import Config
+from respraft.keyspace.slots import META_SLOTS
+from respraft.raft.configuration import Configuration
+from respraft.raft.message import KIND_CONFIGURATION, Entry
+from respraft.replica.applier import META_APPLIED, META_CONFIGURATION, decode_applied
+from respraft.replica.payload import UnknownPayload, has_commands, parse_commands, read_header
+from respraft.replica.state_machine import META_PREFIX
+from respraft.storage.interface import LogStore
+from respraft.storage.state_files import read_stopped
+
+_HARMLESS: Final = frozenset({b"CARD", b"LEARN", b"PAUSE", b"PUBLISH", b"SHARE"})
+"""Subcommands of SHARD that never change which slots or rows the group has."""
+
+
+class LoggedMoves(NamedTuple):
+    is_sharded: bool
+    last_index: int
+    """Of the last entry about slots or groups that the state lacks. 0: none, or `recover` has followed it."""
+
+
+def logged_moves(config: Config, log: LogStore) -> LoggedMoves:
+    """Read the entries that the state lacks. Raises StartRefused and StorageFailed."""
+    applied, members, slots = (
+        read_stopped(config.node.data_dir, log.state_number(), META_PREFIX + name)
+        for name in (META_APPLIED, META_CONFIGURATION, META_SLOTS)
+    )
+    applied_index, origin = decode_applied(applied)[0], Configuration.decode(members).origin if members else 0
+    is_sharded, last_index = slots is not None, 0
+    for entry in entries_up_to(log, log.last_index()):
+        if entry.index <= applied_index:
+            continue
+        if entry.kind == KIND_CONFIGURATION:
+            before, origin = origin, Configuration.decode(entry.payload).origin
+            last_index = last_index if origin == before else 0
+        elif _subcommands(entry) - _HARMLESS:
+            is_sharded, last_index = True, entry.index
+    return LoggedMoves(is_sharded, last_index)
+
+
+def _subcommands(entry: Entry) -> set[bytes]:
+    with suppress(UnknownPayload):
+        if has_commands(read_header(entry.payload)[0]):
+            commands = parse_commands(entry.payload)[0]
+            return {args[1].upper() for args in commands if len(args) > 1 and args[0].upper() == b"SHARD"}
+    return set()

@@ -1,0 +1,101 @@
+"""After `skip` or `recover` on one group, two groups never serve one slot."""
+
+from contextlib import closing
+
+import pytest
+
+from respraft.cli.shard_groups import describe, send
+from respraft.keyspace.shard_map import Plan, SlotRange
+from respraft.net.client import Connection, Server, ServerError, packed
+from respraft.replica.payload import has_commands, parse_commands, read_header
+from respraft.storage.log import open_log
+from tests.integration.cluster import PATIENT, Cluster
+from tests.integration.commands import in_process
+from tests.integration.eventually import eventually
+from tests.integration.groups import Sharded
+from tests.integration.ports import LOOPBACK
+
+KEYS = [b"key:%d" % number for number in range(500)]
+PLAN = Plan(tuple(SlotRange(at, at + 999, 2) for at in range(0, 16_000, 2000)))
+
+
+def server(groups, number, node_id=None):
+    return Server(host=LOOPBACK, port=groups.port(number, node_id))
+
+
+def replies(node, *command):
+    with Connection(node) as connection:
+        connection.send([packed([command[0], key, *command[1:]]) for key in KEYS])
+        return [connection.reply() for _ in KEYS]
+
+
+def rescue(groups, node_id, *words):
+    return in_process(*words, "--config", groups[1].nodes[node_id].directory / "respraft.toml", "--yes")
+
+
+def check_repair(groups, survivor):
+    """Start a recovered node. It serves nothing before the repair, and each key has one owner after it."""
+    groups[1].launch(survivor)
+    groups[1].wait_listening(survivor)
+    groups[1].leader()
+    first, second = server(groups, 1), server(groups, 2)
+    assert eventually(lambda: describe(first, is_current=True).is_replaced)
+    assert {str(reply).split()[0] for reply in replies(first, "GET")} == {"CLUSTERDOWN"}
+    repair = in_process("shard", "repair", *groups.addresses())
+    assert (repair.returncode, repair.stderr) == (0, "")
+    for answers in zip(replies(first, "GET"), replies(second, "GET"), strict=True):
+        assert [each for each in answers if not isinstance(each, ServerError)] == [b"v"]
+    eventually(lambda: describe(first).keys + describe(second).keys == len(KEYS))
+
+
+def last_entry_with(node, *words):
+    """Return the options of `skip` for the last entry that has a command."""
+    with closing(open_log(node.data, node.node_id, "test")) as log:
+        for index in range(log.last_index(), log.first_index(), -1):
+            [entry] = log.entries(index, index + 1, 0)
+            if not entry.kind and entry.payload and has_commands(read_header(entry.payload)[0]):
+                commands = parse_commands(entry.payload)[0]
+                if any(tuple(args[: len(words)]) == words for args in commands):
+                    return "--index", index, "--term", entry.term
+    raise AssertionError(f"the log has no {words}")
+
+
+def test_an_entry_up_to_a_move_is_skipped_only_after_recover(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups:
+        groups.start().create("0-16383", "none")
+        first, node = server(groups, 1), groups[1].nodes[1]
+        replies(first, "SET", "v")
+        send(first, "PLAN", Plan((SlotRange(0, 8000, 2),)))
+        eventually(lambda: (known := describe(first).map).ranges_of(2) and not known.move)
+        with Connection(first) as connection:
+            connection.demand("DEL", "a")
+            groups[1].kill(1)
+        give = last_entry_with(node, b"SHARD", b"GIVE")
+        for entry in (give, last_entry_with(node, b"SET")):
+            refused = rescue(groups, 1, "skip", *entry)
+            assert (refused.returncode, "Run `respraft recover`" in refused.stderr) == (2, True)
+        assert rescue(groups, 1, "skip", *last_entry_with(node, b"DEL")).returncode == 0
+        assert "shard repair" in rescue(groups, 1, "recover").stdout
+        assert rescue(groups, 1, "skip", *give).returncode == 0
+        check_repair(groups, 1)
+
+
+@pytest.mark.parametrize("is_behind", [True, False], ids=["it has missed moves", "in a move"])
+def test_a_recovered_group_serves_nothing_until_the_repair(tmp_path, is_behind):
+    with Sharded(tmp_path, nodes=1) as groups:
+        groups.groups[1] = Cluster(tmp_path / "three", settings=PATIENT)
+        groups.start().create("0-16383", "none")
+        leader = groups[1].leader()
+        first, survivor = server(groups, 1, leader), groups[1].followers()[0] if is_behind else leader
+        replies(first, "SET", "v")
+        if is_behind:
+            replies(server(groups, 1, survivor), "GET")
+            groups[1].kill(survivor)
+        send(first, "PLAN", PLAN)
+        if is_behind:
+            eventually(lambda: not describe(first).map.plan.ranges)
+        while not is_behind and not ((known := describe(first).map).move and known.ranges_of(2)):
+            assert known.plan.ranges, "no move was seen"
+        groups[1].kill(*groups[1].living())
+        assert "shard repair" in rescue(groups, survivor, "recover").stdout
+        check_repair(groups, survivor)
