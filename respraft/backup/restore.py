@@ -57,6 +57,8 @@ def restore(
     """
     node, data_dir = founder(config), config.node.data_dir
     check_empty(data_dir)
+    if (group := backup.manifest.group) and config.node.group not in (0, group):
+        raise BadBackup(f"it has group {group}, but node.group is {config.node.group}. Use that group's file")
     existed = data_dir.exists()
     try:
         number = _unpack(backup, data_dir, advance)

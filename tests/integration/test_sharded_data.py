@@ -138,6 +138,12 @@ def test_a_wrong_directory_restores_no_group(saved, tmp_path, fault):
     assert not list(tmp_path.glob("new/*"))
 
 
+def test_the_archive_of_one_group_is_not_restored_as_another(saved, tmp_path):
+    words = "restore", saved / "backup" / "group-1.backup", "--dir", tmp_path, "--group"
+    assert "it has group 1" in refusal(*words, 2)
+    assert "shard repair" in succeeds(*words, 1)
+
+
 def test_restored_groups_serve_after_the_command_that_restore_names(saved, tmp_path):
     port = free_base([10, 100, 110, 200, 210])
     flags = ["--dir", tmp_path, "--port", port]
