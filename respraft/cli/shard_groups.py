@@ -1,6 +1,7 @@
 """How the tools talk to the groups of a sharded cluster, with RAFT.SHARD."""
 
 import time
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
@@ -8,10 +9,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from respraft.cli.connect import first_answer, raft_status
-from respraft.cli.output import Failed
+from respraft.cli.output import Failed, plural
 from respraft.cli.survey import at
 from respraft.exit_codes import EXIT_WRONG
-from respraft.keyspace.shard_map import SLOTS, Card, ShardMap, SlotRange, merged
+from respraft.keyspace.shard_map import SLOTS, Card, Phase, ShardMap, SlotRange, merged
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
 from respraft.server.commands.raft_shard import Description
 
@@ -129,6 +130,32 @@ def newest_ranges(maps: Iterable[ShardMap]) -> tuple[SlotRange, ...]:
     """Return the owners of all slots, from what several groups know."""
     owners = owners_of([each for known in maps for each in known.ranges])
     return tuple(merged(SlotRange(at, at, each.group, each.epoch) for at, each in enumerate(owners) if each))
+
+
+def contradiction(groups: Sequence[Group]) -> str:
+    """Return which slots have two owners or none, or "". A group has then gone back to an older state.
+
+    Groups are not read at one moment. So it counts only if a second look finds them unchanged.
+    """
+    claims = [_claims(group.map) for group in groups]
+    served = Counter(slot for own, _ in claims for each in own for slot in range(each.first, each.last + 1))
+    given = {slot for _, on_the_way in claims for slot in on_the_way}
+    twice = [slot for slot in range(SLOTS) if served[slot] > 1]
+    slots = twice or [slot for slot in range(SLOTS) if not served[slot] and slot not in given]
+    if not slots or claims != [_claims(ask_group(group, group.about.card).map) for group in groups]:
+        return ""
+    return (
+        f"{'Several groups serve' if twice else 'No group serves'} {plural(len(slots), 'slot')}, the first "
+        f"of which is {slots[0]}. A group runs on an old copy of its data. Save it with `respraft backup "
+        "--one-group`, stop it, restore that file, and run `respraft shard repair`"
+    )
+
+
+def _claims(own: ShardMap) -> tuple[list[SlotRange], range]:
+    """Return the slots that a group has, and those that it has given away without a confirmation."""
+    move = own.move
+    given = range(move.first, move.last + 1) if move is not None and move.phase is Phase.GIVEN else range(0)
+    return [each for each in own.ranges if each.group == own.group], given
 
 
 def send(server: Server, *args: object, outcome: str = UNCHANGED) -> None:

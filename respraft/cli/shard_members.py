@@ -16,6 +16,7 @@ from respraft.cli.shard_groups import (
     Group,
     all_groups,
     ask_group,
+    contradiction,
     describe,
     newest_cards,
     newest_ranges,
@@ -257,7 +258,10 @@ def settled_groups(servers: Sequence[Server], *, cancels: bool) -> list[Group]:
             groups.append(Group(server, about, ShardMap(maps[0].name, (), {}, number)))
         else:
             groups.append(Group(server, each, each.map))
-    if not cancels or not any(group.about.is_replaced for group in groups):
+    is_needed = any(group.about.is_replaced for group in groups)
+    if not is_needed and (text := contradiction([ask_group(group, group.about.card) for group in groups])):
+        raise wrong(text)
+    if not (cancels and is_needed):
         return groups
     for group in groups:
         if group.about.map is not None:

@@ -1,10 +1,11 @@
 """`respraft shard status`: all groups in a table, with their moves, and what is wrong."""
 
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 
 from respraft.cli.output import plural, print_json, print_table, say
-from respraft.cli.shard_groups import Group, ask_group
+from respraft.cli.shard_groups import Group, all_groups, ask_group, contradiction
 from respraft.cli.survey import SILENCE_S, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
@@ -35,6 +36,10 @@ def show(seed: Group, *, as_json: bool) -> int:
     numbers = seed.map.groups()
     with ThreadPoolExecutor(len(numbers)) as threads:
         groups = list(threads.map(lambda group: _state_of(seed, group), numbers))
+    if all(each.works and each.leader for each in groups):
+        with suppress(ServerFailed):
+            if text := contradiction(list(all_groups(seed).values())):
+                groups[0].findings.append(f"{text}.")
     broken = [each for each in groups if not each.works]
     is_healthy = not any(each.findings for each in groups) and not broken
     if as_json:
@@ -75,7 +80,7 @@ def _state_of(seed: Group, group: int) -> GroupState:
     verdict = judge(nodes)
     findings = [*([] if verdict.works else [verdict.headline]), *verdict.findings]
     if found.is_replaced:
-        findings.append(f"{REPLACED.capitalize()}.")
+        findings.append(f"{REPLACED[0].upper()}{REPLACED[1:]}.")
     elif own.silent and verdict.works:
         findings.append(f"It gets no answer from group {', '.join(map(str, own.silent))}.")
     if own.plan.obstacle and (own.plan.ranges or own.move):

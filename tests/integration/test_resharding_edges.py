@@ -1,6 +1,7 @@
 """Moves of slots that stall or are refused, and commands of `respraft shard` that are interrupted."""
 
 import json
+import shutil
 import socket
 import time
 from contextlib import ExitStack
@@ -110,16 +111,33 @@ def test_enable_ends_the_waits_that_nothing_could_end_afterwards(tmp_path, conne
         assert "only database 0" in other_database.read()
 
 
-@pytest.mark.parametrize("is_removed", [False, True])
-def test_an_add_that_was_interrupted_can_be_repeated(tmp_path, is_removed):
+def test_an_add_that_was_interrupted_can_be_undone_and_repeated(tmp_path):
     with Sharded(tmp_path, 3, nodes=1) as groups:
         first, second, third = groups.start().addresses()
         shard("create", first, second)
         seed, new = [Server(host=LOOPBACK, port=groups.port(number)) for number in (1, 3)]
         known = shard_groups.all_groups(shard_groups.first_group([seed]))
-        shard_groups.send(seed, "ADMIT", shard_members.planned_with(known, new))
-        if is_removed:
-            eventually(lambda: 3 in shard_groups.first_group([known[2].server]).map.cards)
-            shard("remove", first, 3)
+        planned = shard_members.planned_with(known, new)
+        shard_groups.send(seed, "ADMIT", planned)
+        eventually(lambda: 3 in shard_groups.first_group([known[2].server]).map.cards)
+        shard("remove", first, 3)
+        shard_groups.send(seed, "ADMIT", planned)
         shard("add", first, third)
         shard("move", second, "--slots", SLOT, "--to", 3)
+
+
+@pytest.mark.parametrize(("number", "text"), [(1, "Several groups serve"), (2, "No group serves")])
+def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_path, capsys, number, text):
+    with Sharded(tmp_path, nodes=1) as groups:
+        addresses, group = groups.start().create("0-16383", "none").addresses(), groups[number]
+        group.pause(1)
+        shutil.copytree(group.nodes[1].data, tmp_path / "copy")
+        group.resume(1)
+        shard("move", addresses[0], "--slots", SLOT, "--to", 2)
+        group.kill(1)
+        group.wipe(1)
+        shutil.copytree(tmp_path / "copy", group.nodes[1].data)
+        group.start()
+        assert main(["shard", "status", addresses[0]]) == 1
+        assert main(["shard", "repair", *addresses]) == 2
+        assert all(f"{text} 1 slot, the first of which is {SLOT}" in said for said in capsys.readouterr())
