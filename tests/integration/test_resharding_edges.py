@@ -141,3 +141,18 @@ def test_the_tools_notice_a_group_that_runs_on_a_copy_from_before_a_move(tmp_pat
         assert main(["shard", "status", addresses[0]]) == 1
         assert main(["shard", "repair", *addresses]) == 2
         assert all(f"{text} 1 slot, the first of which is {SLOT}" in said for said in capsys.readouterr())
+
+
+def test_a_feed_begins_in_any_group_and_continues_across_a_move(tmp_path, connect):
+    with Sharded(tmp_path, nodes=1) as groups:
+        groups.start().create("0-16383", "none")
+        source, target, feed, again = [connect(groups.port(number)) for number in (1, 2, 2, 2)]
+        [[_, _, cursor]] = ask(feed, "RAFT.WATCH a")
+        for number in range(100):  # So the revisions of the target must leap.
+            ask(source, f"SET a {number}")
+        shard("move", groups.addresses()[0], "--slots", SLOT, "--to", 2)
+        moved, _, changed = ask(target, "RAFT.REVISION a | SET a new | RAFT.REVISION a")
+        taken, change = feed.read(), feed.read()
+        assert cursor < moved < taken[1] < change[1] == changed
+        ask(again, f"RAFT.WATCH a FROM {cursor}")
+        assert [again.read(), again.read()] == [taken, change]

@@ -1,5 +1,7 @@
 """RAFT.WATCH and RAFT.UNWATCH: follow the changes of keys (`server/pubsub/change_feed.py`)."""
 
+from collections.abc import Sequence
+
 from respraft.engine.catalog.definition import LOADING, NO_MULTI, NO_SCRIPT, PUBSUB, STALE, Args
 from respraft.engine.catalog.documentation import argument, own_command
 from respraft.engine.parsing.arguments import parse_from
@@ -28,15 +30,18 @@ def watch(server: ServerView, client: ClientView, args: Args) -> LocalReply:
         known = server.change_feed.watch(client, args[1], after)
         return Push([b"raft.watch", args[1], known])
 
+    def begin_if_set(replies: Sequence[Reply]) -> Reply:
+        return begin() if replies[0] == OK else replies[0]
+
     if server.settings()[SETTING]:
         # A client may come from a node that is ahead of this one. It must not get again what it knows.
         ahead = after is not None and after > server.change_feed.newest
         return Ask(lambda _replies: begin()) if ahead else begin()
     # Nobody has watched before. All nodes begin to remember changes.
-    return Ask(
-        lambda replies: begin() if replies[0] == OK else replies[0],
-        writes=[[b"CONFIG", b"SET", SETTING.encode(), b"%d" % REVISIONS]],
-    )
+    writes = [[b"CONFIG", b"SET", SETTING.encode(), b"%d" % REVISIONS]]
+    if server.slots is None:
+        return Ask(begin_if_set, writes=writes)
+    return Ask(begin_if_set, awaited=server.groups.later(server.groups.change_shared(writes)))
 
 
 @own_command("RAFT.UNWATCH", complexity="O(1)", arity=1, flags=_FLAGS)
