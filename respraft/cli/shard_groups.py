@@ -12,7 +12,7 @@ from respraft.cli.connect import first_answer, raft_status
 from respraft.cli.output import Failed, plural
 from respraft.cli.survey import at
 from respraft.exit_codes import EXIT_WRONG
-from respraft.keyspace.shard_map import SLOTS, Card, Phase, ShardMap, SlotRange, merged
+from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Card, Phase, ShardMap, SlotRange, merged
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, ServerRefused
 from respraft.server.commands.raft_shard import Description
 
@@ -64,7 +64,10 @@ def first_group(servers: Sequence[Server]) -> Group:
         raise Failed(
             f"the cluster at {server.address} is not sharded. See `respraft shard enable`", EXIT_WRONG
         )
-    return Group(server, about, about.map)
+    group = Group(server, about, about.map)
+    if group.map.group not in group.map.groups():  # A removed group learns nothing any more.
+        return ask_group(group, group.map.cards[FIRST_GROUP], is_current=False)
+    return group
 
 
 def ask_group(seed: Group, card: Card, silence_s: float = SILENCE_S, *, is_current: bool = True) -> Group:

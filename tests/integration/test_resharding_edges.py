@@ -114,7 +114,7 @@ def test_enable_ends_the_waits_that_nothing_could_end_afterwards(tmp_path, conne
 def test_an_add_that_was_interrupted_can_be_undone_and_repeated(tmp_path):
     with Sharded(tmp_path, 3, nodes=1) as groups:
         first, second, third = groups.start().addresses()
-        shard("create", first, second)
+        shard("create", first, second, "--slots", "0-16383", "--slots", "none")
         seed, new = [Server(host=LOOPBACK, port=groups.port(number)) for number in (1, 3)]
         known = shard_groups.all_groups(shard_groups.first_group([seed]))
         planned = shard_members.planned_with(known, new)
@@ -123,7 +123,9 @@ def test_an_add_that_was_interrupted_can_be_undone_and_repeated(tmp_path):
         shard("remove", first, 3)
         shard_groups.send(seed, "ADMIT", planned)
         shard("add", first, third)
-        shard("move", second, "--slots", SLOT, "--to", 3)
+        shard("remove", first, 2)
+        shard("remove", first, 3)
+        assert shard_groups.first_group([known[2].server]).map.groups() == [1]  # Not its own, old map.
 
 
 @pytest.mark.parametrize(("number", "text"), [(1, "Several groups serve"), (2, "No group serves")])
