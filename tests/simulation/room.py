@@ -61,6 +61,10 @@ class Room:
             ).__next__,  # Some nodes serve one queue per pass.
         )
 
+    @property
+    def slots(self):
+        return self._node.machine.slots
+
     def call_later(self, delay_s: float, callback: Callable[..., None], *arguments: Any) -> _Timer:
         """Start a timer that can be cancelled."""
         timer = _Timer(callback, arguments)
