@@ -85,7 +85,8 @@ def run_once(executor: Executor, args: Args, revision: int, run: Callable[[], Re
 def record_dropped(executor: Executor, index: int, command: Args, error: ReplyError) -> Reply:
     """Store `error` as the reply of the requests in the dropped write of a long entry. Return its reply.
 
-    That is `error`, unless the write is a single request and another copy of it has a reply already.
+    That is `error`, unless the write is a single request and another copy of it has a reply already. If its
+    slot is frozen or in another group, nothing can be stored, and a copy may still run. So it is redirected.
     """
     keyspace = executor.context.keyspace
     is_transaction = command[0] == TRANSACTION and len(command) > 1
@@ -96,6 +97,9 @@ def record_dropped(executor: Executor, index: int, command: Args, error: ReplyEr
     try:
         for args in _may_have_requests(command) if is_transaction else [command]:
             requests = _requests_in(executor, args)
+            if isinstance(requests, ReplyError):
+                reply = requests
+                continue
             left -= len(requests)
             if left < 0:
                 break
@@ -114,8 +118,11 @@ def _may_have_requests(transaction: Args) -> list[Args]:
     return []
 
 
-def _requests_in(executor: Executor, command: Args) -> list[Args]:
-    """Return the requests that a command would reach if all conditions of RAFT.IF held, outermost first."""
+def _requests_in(executor: Executor, command: Args) -> list[Args] | ReplyError:
+    """Return the requests that a command would reach if all conditions of RAFT.IF held, outermost first.
+
+    Return the error instead if its slots do not let it run here now.
+    """
     resolver, args = executor.resolver, original(command)
     if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
         return []
@@ -128,8 +135,10 @@ def _requests_in(executor: Executor, command: Args) -> list[Args]:
         if len(args) <= WRAPPER_ARGUMENTS or args[0].upper() not in WRAPPERS:
             break
         definition = resolver.definition(args)
-        if not definition.name or admit(user, definition, args, False, slots, resolver.for_keys, True):
+        if not definition.name:
             break
+        if rejection := admit(user, definition, args, False, slots, resolver.for_keys, True):
+            return rejection.error if rejection.denial is None else requests
         if args[0].upper() == _NAME:
             requests.append(args)
         args = args[WRAPPER_ARGUMENTS:]

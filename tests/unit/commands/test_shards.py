@@ -16,9 +16,10 @@ from respraft.engine.multi import Watched, encode_transaction
 from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace import keyspace as keyspace_module
 from respraft.keyspace.record import PLACE_BYTES, RECORDS, SLOT_INDEX
-from respraft.keyspace.shard_map import Card, GroupNode, ShardMap, SlotRange
+from respraft.keyspace.shard_map import Card, GroupNode, Plan, ShardMap, SlotRange
 from respraft.keyspace.slots import by_slot, slot_of
-from respraft.resp.errors import ReplyError
+from respraft.replica.state_machine import LongWrite, Verdict
+from respraft.resp.errors import Held, ReplyError
 from respraft.resp.replies import OK, RESP2, encode
 from respraft.storage.state_memory import MemoryStateStore
 from tests.support.long_commands import apply_entry
@@ -62,6 +63,16 @@ class Group:
 )
 def test_a_foreign_key_is_moved(line):
     assert Group()(line) == MOVED
+
+
+@pytest.mark.parametrize("line", ["RAFT.ONCE c 1 INCR a", "RAFT.IF a 0 RAFT.ONCE c 1 INCR a"])
+def test_a_dropped_request_is_redirected_if_its_error_cannot_be_stored(line):
+    write = LongWrite(9, 1000, line.encode().split(), 0, 0, lambda _: {})
+    assert Group().machine.drop_long(write, Verdict.KILLED) == MOVED
+    source = Group(2)
+    source("SHARD PLAN", Plan((SlotRange(8192, 16383, 1),)))
+    source("SHARD FREEZE 8192 16383 1")
+    assert isinstance(source.machine.drop_long(write, Verdict.KILLED), Held)
 
 
 @pytest.mark.parametrize(
