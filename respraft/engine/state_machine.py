@@ -241,6 +241,10 @@ class KeyspaceMachine:
             return error
         return record_dropped(self._executor, write.index, write.command, error)
 
+    def redirects(self) -> bool:
+        """Tell whether a write of an entry may get MOVED or `Held` (`Machine.redirects`)."""
+        return self._keyspace.slots is not None
+
     def checksum(self, replies: list[Outcome], value: int) -> int:
         """Continue a checksum with the replies of writes, and with the writes that scripts have called."""
         try:

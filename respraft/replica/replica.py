@@ -671,7 +671,7 @@ class Replica:
         answers, groups = self._proposer.installed(
             applier.sessions.of(self.identity.node_id),
             self._now_ms,
-            all_begun=applier.unexecuted_index <= applied_before,
+            all_begun=applier.unexecuted_index <= applied_before and not applier.machine.redirects(),
         )
         self.counters.replies_lost += len(answers)
         self._answers += answers

@@ -250,6 +250,10 @@ class Machine(Protocol):
         """
         raise TypeError("the log has a long write, but this state machine has no workers")
 
+    def redirects(self) -> bool:
+        """Tell whether `apply` may refuse a write that its client must send again, perhaps elsewhere."""
+        return False
+
     def checksum(self, replies: list[Reply], value: int) -> int:
         """Continue the checksum `value` with what the writes of the last `apply` have produced.
 

@@ -1,12 +1,14 @@
 """Installing a snapshot: what it contains, and what clients are told."""
 
 import pytest
+from msgspec import msgpack
 
 from respraft.raft.message import AppendRequest
 from respraft.replica.answer import Refusal
 from respraft.replica.message import ForwardRequest
 from respraft.replica.payload import open_payload
 from respraft.resp.replies import OK
+from tests.unit.commands.test_shards import MAP, MOVED
 from tests.unit.replica.cluster import Cluster, Node, Sent
 
 
@@ -78,6 +80,20 @@ def test_clients_of_a_batch_in_the_snapshot_are_told_that_the_reply_is_lost() ->
     assert follower.replies("writer") == [Refusal.REPLY_LOST]
     assert cluster.ask(follower.id, "GET counter") == [b"1"]
     assert follower.replica.status().outstanding == follower.replica.status().in_flight_bytes == 0
+
+
+def test_a_snapshot_does_not_report_a_redirected_write_as_executed() -> None:
+    cluster = Cluster(level=4)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.advance(1000)
+    assert cluster.ask(leader.id, [b"SHARD", b"CREATE", msgpack.encode(MAP)]) == [1]
+    cluster.lose = lambda sent: sent.to == follower.id and is_append(sent)
+    cluster.submit(follower.id, "writer", ["INCR a"])
+    cluster.settle()
+    assert cluster.ask(leader.id, "GET a") == [MOVED]
+    compact_all(cluster, leader)
+    catch_up(cluster)
+    assert follower.replies("writer") == [Refusal.OUTCOME_UNKNOWN]
 
 
 def test_a_batch_that_is_not_in_the_snapshot_is_sent_again_and_applied_once() -> None:
