@@ -5,6 +5,7 @@ import logging
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterable
 from concurrent.futures import ProcessPoolExecutor
 from itertools import repeat
@@ -12,14 +13,15 @@ from pathlib import Path
 from typing import Final
 
 from tests.conformance.simulation import RecordedSimulation
+from tests.simulation.move_faults import CRASHES
 from tests.simulation.mutations import MUTATIONS
 from tests.simulation.mutations_commands import COMMAND_MUTATIONS
 from tests.simulation.mutations_local import LOCAL_MUTATIONS
 from tests.simulation.mutations_long import LONG_MUTATIONS
 from tests.simulation.mutations_requests import REQUEST_MUTATIONS
-from tests.simulation.mutations_sharded import SHARDED_MUTATIONS
+from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
 from tests.simulation.mutations_states import STATE_MUTATIONS
-from tests.simulation.sharded import ShardedSimulation
+from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, Result, Run, Simulation, run_seed
 
 PROGRESS_S: Final = 0.5
@@ -35,6 +37,7 @@ ALL_MUTATIONS: Final = (
     *LOCAL_MUTATIONS,
     *LONG_MUTATIONS,
     *SHARDED_MUTATIONS,
+    *MOVE_MUTATIONS,
 )
 SHARDED_EVERY: Final = 10
 """Without an option, one in so many seeds also runs as a sharded cluster."""
@@ -52,6 +55,7 @@ def main() -> int:
     parser.add_argument("--mutations", action="store_true", help="print how many seeds find each mutation")
     kinds = parser.add_mutually_exclusive_group()
     kinds.add_argument("--sharded", action="store_true", help="run only sharded clusters")
+    kinds.add_argument("--moves", action="store_true", help="run short seeds with faults in moves of slots")
     kinds.add_argument(
         "--conformance", action="store_true", help="also compare each step of the core with a model of Raft"
     )
@@ -59,6 +63,8 @@ def main() -> int:
     kind: type[Run] = RecordedSimulation if arguments.conformance else Simulation
     if arguments.sharded:
         kind = ShardedSimulation
+    if arguments.moves:
+        kind = MovingSimulation
     if arguments.mutations:
         return _table(arguments.seeds, arguments.ticks, arguments.jobs)
     if arguments.seed is not None:
@@ -99,6 +105,8 @@ def _one(seed: int, ticks: int, events: int | None, kind: type[Run]) -> int:
 
 def _many(results: Iterable[Result], count: int, ticks: int) -> int:
     worst = commands = entries = lives = installs = changes = long_writes = failed = undecided = 0
+    moves: Counter[str] = Counter()
+    crashes: Counter[object] = Counter()
     start_s = said_s = time.monotonic()
     for done, result in enumerate(results, start=1):
         if not result.passed:
@@ -114,6 +122,8 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         installs += result.installs
         changes += result.changes
         long_writes += len(result.verdicts)
+        moves += result.moves
+        crashes += result.move_crashes
         if time.monotonic() - said_s > PROGRESS_S or done == count:
             said_s = time.monotonic()
             bar = "#" * (30 * done // count)
@@ -124,6 +134,11 @@ def _many(results: Iterable[Result], count: int, ticks: int) -> int:
         f"{commands} commands, {entries} entries, {lives} lives, {installs} installs, "
         f"{changes} configurations, {long_writes} long writes"
     )
+    if moves:
+        print(
+            f"{moves['given']} moves of slots, {moves['cancelled']} cancelled; {crashes.total()} crashes at "
+            f"their steps, of {len(crashes)} kinds out of {CRASHES}"
+        )
     return worst
 
 

@@ -168,6 +168,10 @@ class WatchedMachine(KeyspaceMachine):
             replies.pop().run.close()
         return encoded(replies)
 
+    def once_records(self) -> list[tuple[bytes, bytes]]:
+        """Return the records of RAFT.ONCE of all slots."""
+        return list(self._keyspace.executed.exported(b"", b"\xff"))
+
     def check_tally(self) -> None:
         """Check the byte counts of the caches against a recount."""
         check_tally(self._keyspace)

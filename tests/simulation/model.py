@@ -49,6 +49,8 @@ def _run(state: KeyState, command: tuple[bytes, ...]) -> tuple[KeyState, Reply]:
             return KeyState(longer, state.fades), len(longer)
         case (b"DEL", _, _):
             return MISSING, int(value is not None)
+        case (b"FLUSHALL", _):
+            return MISSING, None
         case (b"INCR", _):
             number = int(value or b"0") + 1
             return KeyState(b"%d" % number, state.fades), number

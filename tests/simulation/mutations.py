@@ -108,7 +108,7 @@ def _replace(owner: Any, name: Any, value: Any) -> Any:
     if isinstance(owner, dict):
         original, owner[name] = owner[name], value
     else:
-        original = vars(owner)[name]
+        original = owner.__code__ if name == "__code__" else vars(owner)[name]
         setattr(owner, name, value)
     return original
 

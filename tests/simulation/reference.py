@@ -153,7 +153,8 @@ class Reference:
         imports = machine.imports()  # Expiry may pass their keys, or end them.
         expired = machine.expire(index, time_ms)
         effects = list(machine.commit({}))
-        assert all(each.revision >> PLACE_BITS == index for each in effects), f"entry {index}: {effects}"
+        own = index if machine.slots is None else machine.slots.revision_index(index)
+        assert all(each.revision >> PLACE_BITS == own for each in effects), f"entry {index}: {effects}"
         if batch is not None or expired or imports or has_stepped or not rows:
             machine.flush()
             rows = self._store.rows().copy()

@@ -1,22 +1,26 @@
 """A sharded cluster: two or three `Simulation`s on one schedule, each with its own faults and checkers.
 
 `sharded_host.py` connects the groups, and `sharded_client.py` has the clients. An operator creates the
-cluster, and then changes users and settings. Checked in addition:
+cluster, and then changes users and settings, and moves slots. `move_faults.py` strikes at the steps of these
+moves. Checked in addition:
 
-* after each entry: a group stores only keys that it serves, its slot index equals its records, and no other
-  group serves one of its slots. This looks at the group's reference, with which all its nodes are compared.
+* after each entry: a group stores only keys that it serves or has to purge, and its slot index equals its
+  records; and `move_checks.py`. This looks at the group's reference, with which all its nodes are compared.
 * each write runs once, and each key has a linearizable history across the groups;
 * a message arrives at most once in each group, and in the order of the group that has published it;
-* after the faults: all nodes have the current cards, and the users and settings of group 1. Messages arrive.
+* after the faults: all moves end. All nodes have the current map, and the users and settings of group 1.
+  Messages arrive.
 
 To add an operator's action, add a coroutine to `ShardedSimulation._operate`. A coroutine that `Groups` spawns
 runs without a change here, if it awaits only its `Host`.
 """
 
 import random
+from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import count, pairwise
+from itertools import count
 from typing import Any, Final
 
 from msgspec import msgpack
@@ -27,19 +31,34 @@ from respraft.config import TICK_MS
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED, MESSAGE
 from respraft.keyspace.record import META, RECORDS, SLOT_INDEX, prefix_of, without_place
-from respraft.keyspace.shard_map import FIRST_GROUP, SLOTS, Card, GroupNode, ShardMap, SlotRange
-from respraft.keyspace.slots import META_SLOTS, Slots, by_slot, stored_slots
-from respraft.raft.message import Index, NodeId
+from respraft.keyspace.shard_map import (
+    FIRST_GROUP,
+    SLOTS,
+    Card,
+    GroupNode,
+    Move,
+    Phase,
+    Plan,
+    ShardMap,
+    SlotRange,
+)
+from respraft.keyspace.slots import META_SLOTS, Slots, by_slot, slot_at, slot_of, stored_slots
+from respraft.raft.message import KIND_NORMAL, Entry, Index, NodeId
 from respraft.raft.ready import HardState
 from respraft.replica.answer import Answer, Refusal
 from respraft.replica.command_group import CommandGroup
+from respraft.replica.payload import UnknownPayload, has_commands, parse_commands
+from respraft.replica.state_machine import LongWrite, Verdict
 from respraft.resp.errors import ReplyError
 from respraft.server.cluster.directory import SHARED, VERSIONS
-from tests.simulation import checkers
+from tests.simulation import checkers, move_checks, sizes
 from tests.simulation.client import Client, Command, Group, is_write
 from tests.simulation.clock import Schedule
 from tests.simulation.faults import Faults
+from tests.simulation.linearizability import Operation
 from tests.simulation.machine import Batch
+from tests.simulation.move_checks import SLOT_OF, State, is_in, rows_below
+from tests.simulation.move_faults import MoveFaults
 from tests.simulation.node import SimulatedNode
 from tests.simulation.sharded_client import (
     AGAIN,
@@ -48,6 +67,7 @@ from tests.simulation.sharded_client import (
     ONCE,
     PATIENCE_US,
     RETRY_US,
+    TAGS,
     TOKEN,
     ShardedClient,
 )
@@ -66,8 +86,6 @@ OF_EACH_GROUP: Final[Mapping[str, Any]] = {
 }
 """A group has no clients of its own, and its nodes support sharding."""
 
-GROUP_SIZES: Final = (1, 3, 3, 3, 3, 5)
-
 THINNED: Final = (
     *("loss", "delay_tail", "cuts", "slows", "partitions", "resets", "fences", "transfers", "changes"),
     *("crashes", "restarts", "storage_crashes", "failed_syncs", "slow_writes", "pauses", "stalls"),
@@ -78,8 +96,16 @@ THINNED: Final = (
 CREATE_MS: Final = 3000
 """Most runs wait so long for SHARD CREATE before the faults begin."""
 
-HEAL_MS: Final = 60_000
-"""Limit of each wait after the faults. A leader may try each node of an old card, and wait for each."""
+OF_MOVES: Final[sizes.Table] = {
+    "keyspace.pieces.PIECE_ROWS": (1, 1, 4, 1000),
+    "commands.moves.STEP_ROWS": (2000, 10),
+    "commands.moves.BASES_MAX": (16, 2),
+    "server.cluster.mover.RETRY_S": (0.01,),
+    "server.cluster.directory.RETRY_S": (0.05,),
+}
+"""Further sizes of a `MovingSimulation`."""
+
+FLUSHALL: Final = b"FLUSHALL"
 
 PROBE: Final = b"probe"
 """The channel of the messages that show that a node serves."""
@@ -115,10 +141,7 @@ class RaftGroup(Simulation):
     """One group."""
 
     def __init__(self, cluster: "ShardedSimulation", number: int, overrides: Mapping[str, Any]) -> None:
-        rng = cluster.rng
-        kept = rng.choice((0.2, 0.5, 1.0))
-        milder = {name: 0.0 for name in THINNED if rng.random() >= kept}
-        overrides = {"nodes": rng.choice(GROUP_SIZES), **milder, **overrides, **OF_EACH_GROUP}
+        overrides = {**cluster.draw_group(), **overrides, **OF_EACH_GROUP}
         super().__init__(10 * cluster.seed + number, overrides=overrides, schedule=cluster.schedule)
         self.cluster = cluster
         self.number = number
@@ -128,11 +151,12 @@ class RaftGroup(Simulation):
         """Of each node's last life."""
         self.slots: Slots | None = None
         """After the last entry that any node has applied."""
-        self.ever_served: set[bytes] = set()
-        """Those of the clients' keys that were this group's at some time."""
+        self.state: State | None = None
+        """The same with its rows."""
         self.submitted: list[_Submitted] = []
         self._rows: Mapping[bytes, bytes] = {}  # The last ones that were checked.
         self._calm_us = 0
+        self._time_ms = 0  # Of the entry that a node applies.
 
     def submit(self, node: SimulatedNode, commands: Sequence[Command], patience_us: int = 0) -> Until:
         """Send a pipeline to a node. The result is its `Answer`, or None if the connection has ended."""
@@ -167,6 +191,10 @@ class RaftGroup(Simulation):
         leaders = [node for node in self.nodes.values() if node.up and node.replica.leading.active]
         return max(leaders, key=lambda node: node.core.term, default=None)
 
+    def address_of(self, node_id: NodeId) -> str:
+        """Return the address of a node in the cards."""
+        return f"127.0.0.{self.number}:{7000 + node_id}"
+
     def card_of(self, leader: SimulatedNode) -> Card | None:
         """Return the card as a leader sees it. None: it is no member."""
         configuration = leader.core.configuration
@@ -174,7 +202,7 @@ class RaftGroup(Simulation):
             return None
         nodes = []
         for each in sorted(configuration.ids()):
-            address = f"127.0.0.{self.number}:{7000 + each}"
+            address = self.address_of(each)
             is_ready = each == leader.id or self.network.links[leader.id, each].up
             nodes.append(GroupNode(each, address, address, is_ready))
         return Card(self.number, leader.replica.membership.origin, leader.core.term, leader.id, tuple(nodes))
@@ -214,28 +242,73 @@ class RaftGroup(Simulation):
         )
         assert (slots and slots.map) == (stored and stored.map), f"n{node.id} does not use its stored map"
 
+    def appended(self, node: SimulatedNode, entry: Entry) -> None:
+        super().appended(node, entry)
+        if entry.kind == KIND_NORMAL and entry.payload and has_commands(entry.payload[0]):
+            with suppress(UnknownPayload):
+                self._reached(entry.index, parse_commands(entry.payload)[0])
+
+    def applied(self, node: SimulatedNode, index: Index, time_ms: int, batch: Batch | None) -> None:
+        self._time_ms = time_ms
+        super().applied(node, index, time_ms, batch)
+
+    def applied_long(self, node: SimulatedNode, write: LongWrite, verdict: Verdict) -> bytes:
+        self._time_ms = write.time_ms
+        return super().applied_long(node, write, verdict)
+
+    def _reached(self, index: Index, commands: Sequence[Sequence[bytes]]) -> None:
+        for command in commands:
+            if command[0] == b"SHARD":
+                self.cluster.move_faults.reached(self, index, command)
+
     def _executed(self, index: Index, batch: Batch | None) -> None:
         super()._executed(index, batch)
+        cluster, writes = self.cluster, []
+        for command, reply in zip(batch.commands, batch.values, strict=False) if batch else ():
+            if command[0] == b"SHARD":
+                self._reached(index, [command])
+                self._note_verdict(command, reply)
+            elif not (isinstance(reply, ReplyError) and reply.code in AGAIN):
+                writes.append(command)
         rows = self.reference.rows(index)
         if rows is not self._rows:
-            self._rows, self.slots = rows, _slots_in(rows)
-            self.ever_served.update(filter(self.slots.serves, KEYS) if self.slots else ())
-            self._check_keys(rows)
-            self.cluster.check_owners()
-        if batch is not None:
-            for command, reply in zip(batch.commands, batch.values, strict=False):
-                if command[0] != b"SHARD" and not (isinstance(reply, ReplyError) and reply.code in AGAIN):
-                    self.cluster.executed(command)
+            self._observe(rows, writes)
+        for command in writes:
+            cluster.executed(self, command)
         for effect in self.reference.effects(index):
             if isinstance(effect, Message) and effect.channel == CHANNEL:
                 self.cluster.messages.delivered(self.number, effect)
 
-    def _check_keys(self, rows: Mapping[bytes, bytes]) -> None:
-        keys = [without_place(row) for row in _rows_of(rows, RECORDS)]
-        foreign = [key for key in keys if self.slots is None or not self.slots.serves(key)]
+    def _note_verdict(self, command: Sequence[bytes], reply: object) -> None:
+        move, cluster = self.slots and self.slots.map.move, self.cluster
+        if reply != 1 or move is None:
+            return
+        if command[1] == b"GIVE":
+            cluster.keys.given(move, self._time_ms)
+        elif command[1] == b"TAKE":
+            cluster.keys.taken(msgpack.decode(command[2], type=Move), self._time_ms)
+        elif command[1] == b"END":
+            cluster.moves["given" if move.phase is Phase.GIVEN else "cancelled"] += 1
+
+    def _observe(self, rows: Mapping[bytes, bytes], writes: Sequence[Sequence[bytes]]) -> None:
+        is_other_map = rows.get(META + META_SLOTS) != self._rows.get(META + META_SLOTS)
+        self._rows, self.slots = rows, _slots_in(rows) if is_other_map else self.slots
+        records = {without_place(key): row for key, row in rows_below(rows, prefix_of(RECORDS, 0)).items()}
+        foreign = [key for key in records if not self._may_store(slot_of(key))]
         assert not foreign, f"group {self.number} stores keys that it does not serve: {foreign}"
-        wrong = sorted({by_slot(key) for key in keys} ^ set(_rows_of(rows, SLOT_INDEX)))
+        wrong = sorted({by_slot(key) for key in records} ^ rows_below(rows, prefix_of(SLOT_INDEX, 0)).keys())
         assert not wrong, f"the slot index of group {self.number} differs from its records in {wrong}"
+        if self.slots is not None:
+            self.state = State(self.slots.map, rows, records)
+            if is_other_map:
+                self.cluster.check_owners()
+            self.cluster.keys.observe(self.state, self._time_ms, writes)
+
+    def _may_store(self, slot: int) -> bool:
+        slots = self.slots
+        return slots is not None and (
+            slots.owners[slot] == self.number or is_in(slot, slots.map.move, Phase.GIVEN, Phase.PURGING)
+        )
 
     def _check_state(self, node: SimulatedNode) -> None:
         """Leave out the check of revisions, because a script writes several strings."""
@@ -243,6 +316,9 @@ class RaftGroup(Simulation):
         node.machine.check_tally()
         self.compare(node)
         self.references_are_exact.observe(node)
+        names = [name for name, _ in node.machine.once_records()]
+        foreign = [name for name in names if not self._may_store(slot_at(name))]
+        assert not foreign, f"group {self.number} keeps records of RAFT.ONCE of other groups: {foreign}"
 
     def _waiting(self) -> list[object]:
         """Return what has no answer yet. Later calls are left out, because the directory never stops."""
@@ -262,11 +338,6 @@ def _shared_of(node: SimulatedNode) -> Any:
 
 def _slots_in(rows: Mapping[bytes, bytes]) -> Slots | None:
     return stored_slots(rows.get(META + META_SLOTS))
-
-
-def _rows_of(rows: Mapping[bytes, bytes], kind: bytes) -> list[bytes]:
-    prefix = prefix_of(kind, 0)
-    return [row.removeprefix(prefix) for row in rows if row.startswith(prefix)]
 
 
 class Messages:
@@ -297,6 +368,22 @@ class Messages:
 class ShardedSimulation:
     """The run of one seed. `overrides` hold for each group."""
 
+    option = " --sharded"
+    time_scale = 1.0
+    """Of the time with faults, and of the operator's pauses."""
+    network_scale = 1.0
+    message_faults: tuple[float, ...] = (0.0, 0.05, 0.3)
+    """Choices for the shares of the messages between groups that are lost, repeated and late."""
+    heal_ms = 60_000
+    """Limit of each wait after the faults. A leader may try each node of an old card, and wait for each."""
+    meddling: tuple[float, ...] = (0.0, 0.2, 0.6)
+    """Choices for the share of steps that `MoveFaults._meddle` follows."""
+    tag_counts: tuple[int, ...] = (2, len(TAGS))
+    client_counts: tuple[int, ...] = (4, 8)
+    think_us: tuple[int, ...] = (10_000, 60_000)
+    pipelines: tuple[int, ...] = (1, 4, 8)
+    """Choices for the longest pause and pipeline of a client."""
+
     def __init__(
         self,
         seed: int,
@@ -309,9 +396,15 @@ class ShardedSimulation:
         self.rng = random.Random(f"sharded {seed}")
         self.schedule = Schedule()
         self.trace = Trace(keep=keep_trace)
-        self.network = GroupNetwork(self)
+        self.network = GroupNetwork(self, self.network_scale)
         self.linearizability = checkers.Linearizability()
         self.messages = Messages()
+        self.tags = self.rng.sample(TAGS, self.rng.choice(self.tag_counts))
+        """Those that the clients use."""
+        self.flushes = self.rng.random() < 0.25
+        self.keys = move_checks.Keys()
+        self.move_faults = MoveFaults(self)
+        self.moves: Counter[str] = Counter()
         self.is_calm = False
         self._ticks = ticks
         self._is_created = False
@@ -321,14 +414,25 @@ class ShardedSimulation:
         self.groups = {number: RaftGroup(self, number, overrides or {}) for number in numbers}
         self._first = self.groups[FIRST_GROUP]
         self.stamp = self._first.stamp
+        of_run = self._draw_sizes()
         for group in self.groups.values():  # The sizes are constants of modules.
-            group.sizes, group.switch = self._first.sizes, self._first.switch
+            group.sizes, group.switch = of_run, self._first.switch
+
+    def draw_group(self) -> dict[str, Any]:
+        """Return the fields of `Faults` that replace those that a group draws."""
+        kept = self.rng.choice((0.2, 0.5, 1.0))
+        milder = {name: 0.0 for name in THINNED if self.rng.random() >= kept}
+        return {"nodes": self.rng.choice((1, 3, 3, 3, 3, 5)), **milder}
+
+    def _draw_sizes(self) -> sizes.Sizes:
+        return self._first.sizes
 
     def run(self) -> Result:
         """Do the whole run. Errors of the nodes are in the result and are not raised."""
-        result = Result(self.seed, " --sharded", failure_of(self._run, self._first.sizes))
+        result = Result(self.seed, self.option, failure_of(self._run, self._first.sizes))
         if result.failure:
             self.trace.say(self.schedule.now_us, result.failure)
+        result.moves, result.move_crashes = self.moves, self.move_faults.crashes
         result.undecided = self.linearizability.undecided
         result.trace_digest = self.trace.digest()
         result.last_events = list(self.trace.lines)
@@ -379,17 +483,30 @@ class ShardedSimulation:
     # -- Checks --------------------------------------------------------------------------------------
 
     def check_owners(self) -> None:
-        """No two groups serve the same slot. Each group's own state says which slots it serves."""
-        maps = [group.slots.map for group in self.groups.values() if group.slots is not None]
-        served = sorted(each for known in maps for each in known.ranges_of(known.group))
-        for before, after in pairwise(served):
-            assert before.last < after.first, f"two groups serve one slot: {before} and {after}"
+        """Check who has which slots, once all groups have a map."""
+        maps = {number: group.slots.map for number, group in self.groups.items() if group.slots is not None}
+        if len(maps) == len(self.groups):
+            move_checks.check_owners(maps)
 
-    def executed(self, command: Sequence[bytes]) -> None:
+    def executed(self, group: RaftGroup, command: Sequence[bytes]) -> None:
         """A group has executed a write. Only RAFT.ONCE may come again, because it then changes nothing."""
+        if command[0] == FLUSHALL and group.slots is not None:  # Only the log tells which keys it deletes.
+            tags = tuple(move_checks.served_tags(group.slots.map))
+            for key in [key for key in KEYS if key.startswith(tags)]:
+                operation = Operation((FLUSHALL, key), self.stamp(), returned=self.stamp())
+                self.linearizability.operations.setdefault(key, []).append(operation)
         for token in TOKEN.findall(b" ".join(command)):
             assert command[0] == ONCE or token not in self._log_places, f"{token!r} is written twice"
             self._log_places.setdefault(token, len(self._log_places))
+
+    def check_executed(self, commands: Sequence[Command]) -> None:
+        """A node says that the only write among these has run, and that its reply is lost."""
+        for command in [each for each in commands if is_write(each) and each[0] != ONCE]:
+            missing = set(TOKEN.findall(b" ".join(command))) - self._log_places.keys()
+            assert not missing, f"{command} is reported as executed, but was not"
+
+    def _moves_ended(self) -> None:
+        move_checks.check_ended([group.state for group in self.groups.values() if group.state is not None])
 
     def _informed(self) -> None:
         """All nodes must have the current cards, and the users and settings of the first group."""
@@ -420,16 +537,18 @@ class ShardedSimulation:
                 self._pass_ms(TICK_MS)
         for group in groups:
             group.start_faults()
-        self._pass_ms(self._ticks * TICK_MS)
+        self._pass_ms(int(self._ticks * TICK_MS * self.time_scale))
 
         self.is_calm = True
         self.network.heal()
         faults = [group.stop_faults() for group in groups]
+        self._wait(self._moves_ended)
         self._wait(self._tasks_ended)
         for group, before in zip(groups, faults, strict=True):
             group.settle(before)
+        self._wait(self._moves_ended)  # A plan may have been on its way.
         self._wait(self._informed)
-        self.start(ShardedClient(self, 0).read_all())
+        self.start(ShardedClient(self, 0).read([key for key in KEYS if key.startswith(tuple(self.tags))]))
         for group in groups:
             self.start(self._reach_all(group))
         self._wait(self._tasks_ended)
@@ -447,7 +566,7 @@ class ShardedSimulation:
         self.schedule.run_until(self.schedule.now_us + ms * 1000)
 
     def _wait(self, condition: Callable[[], None]) -> None:
-        self._first.wait(HEAL_MS, condition)
+        self._first.wait(self.heal_ms, condition)
 
     def _tasks_ended(self) -> None:
         assert not self._tasks, f"these tasks have not ended: {self._tasks}"
@@ -456,9 +575,12 @@ class ShardedSimulation:
 
     async def _operate(self) -> None:
         await self._create()
-        for number in range(1, 1 + self.rng.choice((4, 8))):
+        for number in range(1, 1 + self.rng.choice(self.client_counts)):
             self.start(ShardedClient(self, number).work())
         self.start(self._change_shared())
+        self.start(self._plan_moves())
+        if self.flushes:
+            self.start(self._flush())
 
     async def _create(self) -> None:
         """Do what `respraft shard create` does. With three groups, the first one may get no slots."""
@@ -482,6 +604,7 @@ class ShardedSimulation:
         for number, group in self.groups.items():
             planned = ShardMap("simulation", tuple(ranges), cards, number)
             await self.insist(group, (b"SHARD", b"CREATE", msgpack.encode(planned)))
+        await ShardedClient(self, 99).fill()
         self._is_created = True
 
     async def _change_shared(self) -> None:
@@ -497,6 +620,33 @@ class ShardedSimulation:
             await self.insist(self._first, rng.choice(commands))
             await sleep(self.schedule, rng.randint(0, 600_000))
 
+    async def _plan_moves(self) -> None:
+        """Store plans. They replace each other, cross each other, and bring slots back."""
+        rng = self.rng
+        pause_us = self.time_scale * rng.choice((200_000, 1_000_000))
+        slots = [SLOT_OF[tag] for tag in self.tags]
+        while not self.is_calm:
+            group = rng.choice(list(self.groups.values()))
+            assert group.slots is not None
+            known, ranges = group.slots.map, []
+            others = [number for number in self.groups if number != group.number]
+            for own in known.ranges_of(group.number):
+                if inside := [slot for slot in slots if own.first <= slot <= own.last]:
+                    slot, reach = rng.choice(inside), rng.choice((0, 1, SLOTS))
+                    first, last = max(own.first, slot - reach), min(own.last, slot + reach)
+                    ranges.append(SlotRange(first, last, rng.choice(others)))
+            if not known.plan.ranges or rng.random() < 0.2:
+                plan = Plan(tuple(rng.sample(ranges, min(len(ranges), rng.randint(1, 2)))))
+                command = (b"SHARD", b"PLAN", msgpack.encode(plan))
+                await group.submit(rng.choice(group.members()), [command], PATIENCE_US)
+            await sleep(self.schedule, rng.random() * pause_us)
+
+    async def _flush(self) -> None:
+        while not self.is_calm:
+            group, node = self.any_node(self.rng)
+            await group.submit(node, [(FLUSHALL,)], PATIENCE_US)
+            await sleep(self.schedule, self.rng.random() * self.time_scale * 1_500_000)
+
     async def _reach_all(self, group: RaftGroup) -> None:
         """Publish until a message arrives in all groups. Those behind a lost request may be dropped."""
         for number in count():
@@ -506,3 +656,37 @@ class ShardedSimulation:
                 await sleep(self.schedule, RETRY_US)
                 if self.messages.receivers(text) == len(self.groups) - 1:
                     return
+
+
+class MovingSimulation(ShardedSimulation):
+    """A short run with small, quick groups. Most of its faults are those of `move_faults.py`."""
+
+    option = " --moves"
+    time_scale = 0.06
+    network_scale = 0.02
+    message_faults = (0.0, 0.03, 0.1)
+    heal_ms = 10_000
+    meddling = (0.0, 0.5, 1.0)
+    tag_counts = (2,)
+    client_counts = (2, 3)
+    think_us = (30_000, 80_000)
+    pipelines = (1, 3)
+
+    def draw_group(self) -> dict[str, Any]:
+        rng = self.rng
+        return {
+            **{name: 0.0 for name in THINNED if rng.random() >= 0.05},
+            "nodes": rng.choice((1, 3, 3)),
+            "stalls": 0.0,
+            "jumps": 0.0,
+            "drift": 0.0,
+            "delay_us": rng.choice((100, 1000)),
+            "write_us": rng.choice((50, 300, 3000)),
+            "down_ms": rng.choice((10, 100)),
+            "transfer_us": 5000,
+            "worker_us": 5000,
+            "looks": 0.05,
+        }
+
+    def _draw_sizes(self) -> sizes.Sizes:
+        return sizes.Sizes({**sizes.BY_SEED, **OF_MOVES}, random.Random(f"sizes {self.seed}"))

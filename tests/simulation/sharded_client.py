@@ -1,24 +1,27 @@
 """Clients of a sharded cluster. They start at any node, follow MOVED, and repeat what was not executed.
 
 A *request* is a plain command, a transaction or a script on keys with one hash tag, perhaps within RAFT.ONCE.
-Its commands are those of `model.py`, or PUBLISH. Each value is used once, and contains a `TOKEN`.
+Its commands are those of `model.py`, PUBLISH, or writes to collections, which `move_checks.py` follows. Each
+value is used once, and contains a `TOKEN`.
 """
 
 import random
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
 from respraft.engine.multi import encode_transaction
-from respraft.engine.slot_check import MOVED
+from respraft.engine.slot_check import HELD, MOVED
 from respraft.replica.answer import Answer, Refusal
-from tests.simulation.client import NOT_EXECUTED, Command
+from tests.simulation.client import NOT_EXECUTED, Command, is_write
 from tests.simulation.linearizability import Operation
 from tests.simulation.machine import DROPPED, as_sent
 from tests.simulation.tasks import sleep
 
 if TYPE_CHECKING:
-    from tests.simulation.sharded import RaftGroup, ShardedSimulation
+    from tests.simulation.sharded import ShardedSimulation
 
 TAGS: Final = tuple(b"{%c}" % letter for letter in b"abcdef")
 REGISTER, COUNTER, FADING = b"r", b"c", b"e"
@@ -30,7 +33,7 @@ CHANNEL: Final = b"news"
 TOKEN: Final = re.compile(rb"<\d+\.\d+>")
 ONCE: Final = b"RAFT.ONCE"
 
-AGAIN: Final = (MOVED, "TRYAGAIN")
+AGAIN: Final = (MOVED, HELD.code)
 """Codes of the errors that mean: not executed, send it again."""
 
 RETRY_US: Final = 20_000
@@ -58,6 +61,7 @@ class Request:
     commands: list[Command]
     is_plain: bool = True  # Otherwise its reply is an array.
     invoked: int = 0  # When the first copy was sent that may have run.
+    first_reply: str | None = None  # Of a RAFT.ONCE that has its final reply.
 
 
 def code_of(reply: Any) -> str:
@@ -72,12 +76,13 @@ class ShardedClient:
         self._cluster = cluster
         self._number = number
         self._rng = rng = random.Random(f"client {cluster.seed} {number}")
-        self._think_us = rng.choice((10_000, 60_000))
-        self._pipeline_max = rng.choice((1, 4, 8))
+        self._think_us = rng.choice(cluster.think_us)
+        self._pipeline_max = rng.choice(cluster.pipelines)
         self._impatient = rng.choice((0.0, 0.2))
         self._address = ""  # Empty: any node.
         self._tokens = 0
         self._sequence = 0
+        self._last_once: dict[bytes, Request] = {}  # By tag.
 
     async def work(self) -> None:
         """Send random requests until the faults end."""
@@ -86,21 +91,30 @@ class ShardedClient:
             await sleep(self._cluster.schedule, rng.randint(0, self._think_us))
             if rng.random() < 0.1:
                 self._address = ""
-            tags = rng.sample(TAGS, rng.choice((1, 1, 2)))
-            if rng.random() < 0.2:
-                await self._complete([self._draw_once(tags[0])])
+            tags = rng.sample(self._cluster.tags, min(len(self._cluster.tags), rng.choice((1, 1, 2))))
+            if rng.random() < 0.2 and tags[0] in self._last_once:
+                await self._complete([self._last_once[tags[0]]])
+            elif rng.random() < 0.2:
+                self._last_once[tags[0]] = self._draw_once(tags[0])
+                await self._complete([self._last_once[tags[0]]])
             else:
-                count = rng.randint(1, self._pipeline_max)
-                await self._complete([self._draw(rng.choice(tags)) for _ in range(count)])
+                length = rng.randint(1, self._pipeline_max)
+                await self._complete([self._draw(rng.choice(tags)) for _ in range(length)])
 
-    async def read_all(self) -> None:
-        """Read each key."""
-        await self._complete([Request((b"GET", key), [(b"GET", key)]) for key in KEYS])
+    async def fill(self) -> None:
+        """Write some keys of each tag, so that the first moves have something to carry."""
+        tags = self._cluster.tags
+        await self._complete([_script(tag, [self._command(tag) for _ in range(8)]) for tag in tags])
+
+    async def read(self, keys: Sequence[bytes], address: str = "") -> None:
+        """Read some keys. Begin at the node with this address, or at any."""
+        self._address = address
+        await self._complete([Request((b"GET", key), [(b"GET", key)]) for key in keys])
 
     async def _complete(self, requests: list[Request]) -> None:
         """Send requests until each has a reply, or is a write with an unknown outcome."""
         cluster, rng = self._cluster, self._rng
-        while requests:
+        for tries in count(1):
             group, node = cluster.node_at(self._address) if self._address else cluster.any_node(rng)
             for request in requests:
                 request.invoked = request.invoked or cluster.stamp()
@@ -110,25 +124,33 @@ class ShardedClient:
             answer = await group.submit(node, sent, 0 if cluster.is_calm else patience_us)
             replies = [as_sent(reply) for reply in answer.replies] if answer else []
             group.say(f"client {self._number} <- n{node.id} {replies!s:.500} {answer and answer.refusal}")
-            requests = self._hear(group, requests, replies, answer)
-            if requests:
-                await sleep(cluster.schedule, rng.random() ** 4 * RETRY_US)
+            requests = self._hear(requests, replies, answer)
+            if not requests:
+                return
+            await sleep(cluster.schedule, rng.random() ** 4 * RETRY_US * min(tries**2, 50))
 
-    def _hear(
-        self, group: "RaftGroup", requests: list[Request], replies: list[Any], answer: Answer | None
-    ) -> list[Request]:
+    def _hear(self, requests: list[Request], replies: list[Any], answer: Answer | None) -> list[Request]:
         """Record the results. Return the requests to send again, and note where to."""
         is_unknown = answer is None or answer.refusal not in (None, Refusal.READ_UNCONFIRMED, *NOT_EXECUTED)
         if answer is None or answer.refusal is not None:
             self._address = ""
+        if answer is not None and answer.refusal is Refusal.REPLY_LOST:
+            self._cluster.check_executed([each.sent for each in requests[len(replies) :]])
         again: list[Request] = []
         last: dict[bytes, Operation] = {}
+        is_held = False
         for place, request in enumerate(requests):
             is_once = request.sent[0] == ONCE
             code = code_of(replies[place]) if place < len(replies) else None
-            if is_once and code == DROPPED.code and request.commands[0][1] not in group.ever_served:
-                # The simulator has declared it long in front of the slot check. A real one gets MOVED.
-                code, self._address = None, ""
+            is_held |= code == HELD.code
+            if is_held and code == "" and not is_write(request.sent):
+                code = HELD.code  # As a connection does, send a read again behind its held write.
+            if is_once and code in ("", DROPPED.code):
+                reply, first = repr(replies[place]), request.first_reply
+                assert first in (None, reply), f"RAFT.ONCE has run twice: {first}, and then {reply}"
+                request.first_reply = reply
+                if first is not None:
+                    continue
             if code == "":
                 self._record(request, [replies[place]] if request.is_plain else replies[place], last)
             elif code is None and is_unknown and not is_once and request.sent[0] != b"GET":
@@ -146,14 +168,14 @@ class ShardedClient:
         history = self._cluster.linearizability.operations
         for place, command in enumerate(request.commands):
             name, key = command[:2]
-            if name == b"PUBLISH" or (name == b"GET" and replies is None):
+            assert replies is None or not code_of(replies[place]), f"{command} got {replies[place]!r}"
+            if key not in KEYS or (name == b"GET" and replies is None):
                 continue
             operation = Operation(command, request.invoked)
             history.setdefault(key, []).append(operation)
             if replies is not None:
                 operation.reply, operation.returned = replies[place], self._cluster.stamp()
                 operation.before, last[key] = last.get(key), operation
-                assert not code_of(operation.reply), f"{command} got {operation.reply!r}"
                 if name == b"GET" and key.endswith(LEDGER):
                     tokens = TOKEN.findall(replies[place] or b"")
                     assert len(set(tokens)) == len(tokens), f"RAFT.ONCE has run twice: {key!r} has {tokens}"
@@ -179,6 +201,8 @@ class ShardedClient:
 
     def _command(self, tag: bytes) -> Command:
         rng, value = self._rng, self._value(tag)
+        if rng.random() < 0.25:
+            return self._on_collection(tag, value)
         key = tag + rng.choice((REGISTER, FADING))
         return rng.choice(
             (
@@ -192,6 +216,23 @@ class ShardedClient:
                 (b"APPEND", key, value),
                 (b"DEL", key, value),  # No key has this name, so this removes at most one key.
                 (b"PUBLISH", CHANNEL, value),
+            )
+        )
+
+    def _on_collection(self, tag: bytes, value: bytes) -> Command:
+        rng = self._rng
+        names = [b"%d" % number for number in rng.sample(range(12), 3)]
+        pairs = [word for name in names for word in (name, name)]
+        ttl_ms = b"%d" % rng.choice((20, 100, 400))
+        return rng.choice(
+            (
+                (b"RPUSH", tag + b"list", value, *names),
+                (b"SADD", tag + b"set", value, *names),
+                (b"ZADD", tag + b"zset", b"0", value, *pairs),
+                (b"XADD", tag + b"stream", b"*", b"value", value),
+                (b"HSET", tag + b"hash", b"value", value, *pairs),
+                (b"HPEXPIRE", tag + b"hash", ttl_ms, b"FIELDS", b"3", *names),
+                (b"PEXPIRE", tag + rng.choice((b"list", b"set", b"zset", b"stream", b"hash")), ttl_ms),
             )
         )
 

@@ -30,11 +30,13 @@ CUT_US: Final = 5 * SECOND_US
 class GroupNetwork:
     """Carries requests and replies between groups. It loses, repeats and delays them, each by itself."""
 
-    def __init__(self, cluster: "ShardedSimulation") -> None:
+    def __init__(self, cluster: "ShardedSimulation", scale: float) -> None:
+        """`scale` shortens cuts, delays and timeouts."""
+        self._scale = scale
         self._cluster = cluster
         self._rng = rng = random.Random(f"between groups {cluster.seed}")
         self._delay_us = rng.choice((200, 5_000))
-        self._loss, self._repeat, self._late = (rng.choice((0.0, 0.05, 0.3)) for _ in range(3))
+        self._loss, self._repeat, self._late = (rng.choice(cluster.message_faults) for _ in range(3))
         self._cuts = rng.choice((0.0, 0.0, 0.01))  # Share of messages with which a cut begins.
         self._cut_until_us: dict[tuple[int, int], int] = {}  # By sender and receiver.
         self._is_calm = False
@@ -52,17 +54,19 @@ class GroupNetwork:
 
     def patience_s(self) -> float:
         """Return how long a request waits for its reply. A link that breaks ends the wait early."""
-        return REPLY_S if self._is_calm else self._rng.choice((0.05, 0.3, 0.3, REPLY_S))
+        if self._is_calm:
+            return REPLY_S
+        return max(0.02, self._scale * self._rng.choice((0.05, 0.3, 0.3, REPLY_S)))
 
     def carry(self, sender: int, receiver: int, arrive: Callable[[], None]) -> None:
         """Send a message from one group to another."""
         rng, schedule = self._rng, self._cluster.schedule
         if rng.random() < self._cuts:
-            self._cut_until_us[sender, receiver] = schedule.now_us + rng.randint(1, CUT_US)
+            self._cut_until_us[sender, receiver] = schedule.now_us + int(self._scale * rng.randint(1, CUT_US))
         if schedule.now_us < self._cut_until_us.get((sender, receiver), 0) or rng.random() < self._loss:
             return
         for _ in range(2 if rng.random() < self._repeat else 1):
-            most_us = LATE_US if rng.random() < self._late else self._delay_us
+            most_us = self._scale * LATE_US if rng.random() < self._late else self._delay_us
             schedule.after(most_us * rng.random() ** 2, arrive)
 
 

@@ -11,6 +11,7 @@ ticks and the code.
 import gc
 import random
 import traceback
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -117,6 +118,8 @@ class Result:
     changes: int = 0  # Committed configurations.
     verdicts: list[Verdict] = field(default_factory=list)  # Of the long writes.
     long_faults: set[tuple[Step, str]] = field(default_factory=set)  # The faults during them.
+    moves: Counter[str] = field(default_factory=Counter)  # Of slots: "given" and "cancelled".
+    move_crashes: Counter[Any] = field(default_factory=Counter)  # By `move_faults.Crash`.
 
     @property
     def passed(self) -> bool:

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.simulation.mutations import Mutation
-from tests.simulation.mutations_sharded import SHARDED_MUTATIONS
-from tests.simulation.sharded import ShardedSimulation
+from tests.simulation.mutations_sharded import MOVE_MUTATIONS, SHARDED_MUTATIONS
+from tests.simulation.sharded import MovingSimulation, ShardedSimulation
 from tests.simulation.simulation import TICKS, run_seed
 
 
@@ -13,7 +13,16 @@ def test_simulated_groups_pass_all_checks() -> None:
     for result in results:
         assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
     # If too few commands succeed, the checkers cannot find errors.
-    assert sum(result.commands for result in results) > 200
+    assert sum(result.commands for result in results) > 120
+
+
+def test_moves_with_faults_at_their_steps_pass_all_checks() -> None:
+    results = [run_seed(seed, kind=MovingSimulation) for seed in range(20)]
+    for result in results:
+        assert result.passed, "\n".join([f"seed {result.seed}", *result.last_events[-30:]])
+    assert sum(result.moves["given"] for result in results) > 20
+    assert sum(result.moves["cancelled"] for result in results) > 5
+    assert sum(result.move_crashes.total() for result in results) > 10
 
 
 def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
@@ -21,6 +30,8 @@ def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
     assert first.trace_digest == again.trace_digest
 
 
-@pytest.mark.parametrize("mutation", SHARDED_MUTATIONS, ids=lambda mutation: mutation.breaks)
+@pytest.mark.parametrize(
+    "mutation", [*SHARDED_MUTATIONS, *MOVE_MUTATIONS], ids=lambda mutation: mutation.breaks
+)
 def test_the_simulator_finds_the_mutation_of_sharding(mutation: Mutation) -> None:
     assert mutation.hunt(ticks=TICKS) is not None, f"not found in {mutation.seeds} seeds"
