@@ -2,6 +2,7 @@
 
 import random
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -30,6 +31,7 @@ from respraft.engine.multi import NAME as TRANSACTION
 from respraft.engine.outcomes import NeedsLog, Observed, Outcome, replies_of
 from respraft.keyspace.keyspace import Keyspace
 from respraft.replica.state_machine import InWorker, RunLater, Verdict
+from respraft.resp.errors import Held
 from respraft.resp.large_replies import encode_ahead, is_large
 from respraft.resp.replies import size_of
 from respraft.storage.state_interface import StateStore
@@ -110,7 +112,7 @@ class LongReadStarter:
         for places in (left.of_long_client, left.of_others):
             if places:
                 assert left.copy is not None, "the first read for a worker makes the copy"
-                run = self._start(_replay_of(left, places, index, left.copy.writes_done), left.copy)
+                run = self._start(_replay_of(left, places, index, left.copy.writes_done, outcomes), left.copy)
                 for number, place in enumerate(places):
                     outcomes[left.positions[place] + place] = InWorker(run, number)
 
@@ -171,13 +173,16 @@ class LongReadRun:
         self._task.close()
 
 
-def _replay_of(left: EntryReads, places: list[int], index: int, position: int) -> list[_Call]:
+def _replay_of(
+    left: EntryReads, places: list[int], index: int, position: int, outcomes: list[Outcome]
+) -> list[_Call]:
     """Return some reads of an entry in order, with the writes from `position` on that precede them."""
     calls: list[_Call] = []
     users: dict[User, tuple[bytes, bytes]] = {}
     for place in places:
         for write in range(position, left.positions[place]):
-            if left.writes.definitions[write].name:  # The others only fail.
+            is_held = isinstance(outcomes[write + bisect_right(left.positions, write)], Held)
+            if left.writes.definitions[write].name and not is_held:  # The others have not run.
                 calls.append(_call_of(left.writes, write, (index << PLACE_BITS) + write, users))
         position = left.positions[place]
         calls.append(_call_of(left.reads, place, 0, users))

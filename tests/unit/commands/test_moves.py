@@ -25,10 +25,10 @@ def shard(group, *words):
     return reply
 
 
-def stage(source, target, number):
+def stage(source, target, number, slots=RANGE):
     """Freeze the range and copy it. Return the arguments of GIVE."""
-    shard(source, "PLAN", msgpack.encode(Plan((SlotRange(*RANGE, number),))))
-    frozen = shard(source, "FREEZE", *RANGE, number)
+    shard(source, "PLAN", msgpack.encode(Plan((SlotRange(*slots, number),))))
+    frozen = shard(source, "FREEZE", *slots, number)
     libraries = msgpack.decode(shard(source, "OFFER"), type=Offer).libraries
     move, position, checksum, cursor = msgpack.decode(frozen, type=Move), 0, 0, b""
     while cursor or not position:
@@ -49,8 +49,8 @@ def finish(source, target, verdict):
             pass
 
 
-def move(source, target, number=2):
-    finish(source, target, stage(source, target, number))
+def move(source, target, number=2, slots=RANGE):
+    finish(source, target, stage(source, target, number, slots))
 
 
 @pytest.fixture(params=[1000, 7])
@@ -152,3 +152,16 @@ def test_the_first_verdict_counts_and_late_pieces_are_refused(groups):
     shard(second, "DROP", frozen)
     assert ask(second, "SHARD", "STAGE", frozen, "", 0, "").code == "NOMOVE"
     assert (first("INCR b"), second("GET b").code) == (2, "MOVED")
+
+
+def test_a_read_in_a_worker_sees_no_write_that_was_held():
+    first, second = Group(1), Group(2)
+    move(second, first, 1, (15495, 15495))
+    stage(first, second, 2)
+    writes = [[b"SET", b"b", b"frozen"], [b"SET", b"a", b"behind"], [b"SET", b"a", b"last"]]
+    long_read = [b"EVAL_RO", b"for _ = 1, 4000 do redis.call('GET', 'a') end return 1", b"0"]
+    for index, position in enumerate((0, 1), first.index + 1):
+        reads = [(position, 0, long_read), (2, 0, [b"GET", b"a"])]
+        outcomes = first.machine.apply(index, first.time_ms, writes, [], reads)
+        first.machine.commit({})
+        assert isinstance(outcomes[2], Held) and outcomes[3].run.finish() == [1, None]
