@@ -304,7 +304,18 @@ def repaired(groups: Sequence[Group]) -> tuple[ShardMap, list[SlotRange]]:
         old = cards[group.map.group]
         is_new = old.origin != group.about.card.origin
         cards[old.group] = replace(group.about.card, version=old.version + (VERSIONS_A_LIFE if is_new else 1))
-    return ShardMap(maps[0].name, tuple(merged(ranges)), cards), merged(lost)
+    bases = ((0, _revision_bound(groups)),)
+    return ShardMap(maps[0].name, tuple(merged(ranges)), cards, bases=bases), merged(lost)
+
+
+def _revision_bound(groups: Sequence[Group]) -> int:
+    """Return a revision, without its place, above the fencing tokens of the groups that were lost.
+
+    After its backup, such a group may have taken over the revisions of any other one. It has then written
+    fewer entries than the gap with which the restored log begins (`backup/new_cluster.py`).
+    """
+    gap = max([group.about.applied_index for group in groups if group.about.is_replaced], default=0)
+    return gap + max([group.about.applied_index + group.map.base() for group in groups])
 
 
 def repair(groups: Sequence[Group], settled: ShardMap) -> None:

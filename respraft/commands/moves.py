@@ -36,9 +36,6 @@ STEP_ROWS: Final = 2000
 
 INDEXED_AT_ONCE: Final = 1000
 
-BASES_MAX: Final = 16
-"""A map remembers so many, for effects and replies of earlier entries."""
-
 
 class Offer(msgspec.Struct, frozen=True):
     """What a source and its target compare before a move."""
@@ -266,13 +263,10 @@ def take(ctx: Context, args: Args) -> int:
         return 0
     if move is None or (move.pieces, move.checksum) != (given.pieces, given.checksum):
         raise _refused(f"group {present.group} lacks the rows of this move. Run `respraft shard repair`")
-    bases, ahead = present.bases, (given.revision >> PLACE_BITS) - (ctx.revision >> PLACE_BITS)
-    if ahead > 0:  # From the next entry on, revisions are higher than all that the source has made.
-        base = bases[-1][1] if bases else 0
-        bases = (*bases, ((ctx.revision >> PLACE_BITS) - base + 1, base + ahead))[-BASES_MAX:]
+    present = present.with_revisions_above(given.revision >> PLACE_BITS, ctx.revision >> PLACE_BITS)
     move = replace(move, phase=Phase.UNPACKING, revision=given.revision, time_ms=ctx.now_ms - given.time_ms)
     ended = present.ended | {given.origins[0]: given.number}
-    change_map(ctx, replace(_with_owner(present, move), move=move, bases=bases, ended=ended))
+    change_map(ctx, replace(_with_owner(present, move), move=move, ended=ended))
     return 1
 
 
@@ -320,7 +314,7 @@ def step(ctx: Context, _args: Args) -> int:
 def settle(ctx: Context, args: Args) -> int:
     """Take the owners and cards that `shard repair` has chosen: SHARD SETTLE map version-of-own-card.
 
-    The move under way ends, and the keys of other groups' slots are purged.
+    The move under way ends, and the keys of other groups' slots are purged. Revisions go on above its base.
     """
     present, settled = map_of(ctx), msgpack.decode(args[2], type=ShardMap)
     is_busy = present.move is not None and present.move.phase in (Phase.UNPACKING, Phase.PURGING)
@@ -335,6 +329,7 @@ def settle(ctx: Context, args: Args) -> int:
     present = replace(
         present, ranges=settled.ranges, cards=settled.cards, heard=heard, silent=(), plan=Plan()
     )
+    present = present.with_revisions_above(settled.base(), ctx.revision >> PLACE_BITS)
     change_map(ctx, replace(present, move=Move(Phase.PURGING, 0, SLOTS - 1)))
     return 1
 

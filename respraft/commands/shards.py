@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from respraft.engine.catalog.definition import INTERNAL, NO_SCRIPT, Args, Function, Kind, command
 from respraft.engine.context import Context
-from respraft.engine.effects import MAP_CHANGED, MESSAGE, SETTINGS_CHANGED, USERS_CHANGED
+from respraft.engine.effects import MAP_CHANGED, MESSAGE, PLACE_BITS, SETTINGS_CHANGED, USERS_CHANGED
 from respraft.keyspace.settings import DEFAULTS
 from respraft.keyspace.shard_map import FIRST_GROUP, VERSIONS_A_LIFE, Card, Phase, ShardMap, SlotRange
 from respraft.resp.errors import ReplyError
@@ -71,7 +71,10 @@ def create(ctx: Context, args: Args) -> int:
         raise ReplyError("ERR", "this group has keys. Only empty groups can form or join a sharded cluster")
     if others := sorted(sizes.keys() - {0}):
         raise ReplyError("ERR", f"database {others[0]} has keys, and a sharded cluster has only database 0")
-    own = ShardMap(new.name, new.ranges, new.cards, new.group, shared_version=int(new.group == FIRST_GROUP))
+    # A group 1 that replaces a lost one takes the users and settings of the others.
+    is_founder = new.group == FIRST_GROUP and new.cards[new.group].version < VERSIONS_A_LIFE
+    own = ShardMap(new.name, new.ranges, new.cards, new.group, shared_version=int(is_founder))
+    own = own.with_revisions_above(new.base(), ctx.revision >> PLACE_BITS)
     change_map(ctx, replace(own, unindexed=b"" if sizes else None, has_history=is_alone))
     return 1
 

@@ -23,6 +23,9 @@ FIRST_GROUP: Final = 1
 VERSIONS_A_LIFE: Final = 1 << 32
 """A group that takes the place of another one begins with versions and epochs that are so much higher."""
 
+BASES_MAX: Final = 16
+"""A map remembers so many, for effects and replies of earlier entries."""
+
 
 class GroupNode(msgspec.Struct, frozen=True):
     """A member of a group."""
@@ -184,6 +187,17 @@ class ShardMap(msgspec.Struct, frozen=True):
         start = bisect_left(self.ranges, first, key=lambda each: each.last)
         return slice(start, bisect_right(self.ranges, last, key=lambda each: each.first))
 
+    def base(self) -> int:
+        """Return what the revisions of the next entries add to their log index."""
+        return self.bases[-1][1] if self.bases else 0
+
+    def with_revisions_above(self, least: int, present: int) -> "ShardMap":
+        """Return a map whose revisions exceed `least` after the `present` entry. Both lack their places."""
+        if least <= present:
+            return self
+        raised = present - self.base() + 1, self.base() + least - present
+        return replace(self, bases=(*self.bases, raised)[-BASES_MAX:])
+
     def count_slots(self, group: int) -> int:
         """Return how many slots a group has."""
         return sum([each.last + 1 - each.first for each in self.ranges_of(group)])
@@ -218,6 +232,8 @@ class ShardMap(msgspec.Struct, frozen=True):
             return f"slot {following} is in no group"
         if FIRST_GROUP not in self.cards:
             return f"group {FIRST_GROUP} is missing. It keeps the users and settings"
+        if not 0 <= self.base() < 1 << 42:
+            return "the base of its revisions is wrong"
         for group, card in self.cards.items():
             if not 0 < group == card.group <= GROUPS_MAX or card.leader not in [n.id for n in card.nodes]:
                 return f"group {group} has a wrong number, or no leader"

@@ -158,3 +158,41 @@ def test_a_feed_begins_in_any_group_and_continues_across_a_move(tmp_path, connec
         assert cursor < moved < taken[1] < change[1] == changed
         ask(again, f"RAFT.WATCH a FROM {cursor}")
         assert [again.read(), again.read()] == [taken, change]
+
+
+def test_an_empty_group_1_gets_the_users_from_before_the_sharding(tmp_path, connect):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, second, empty = groups.start().addresses()
+        assert ask(connect(groups.port(1)), "ACL SETUSER ann") == [b"OK"]
+        shard("create", first, second)
+        other, new = connect(groups.port(2)), connect(groups.port(3))
+        eventually(lambda: ask(other, "ACL USERS") == [[b"ann", b"default"]])
+        groups[1].kill(1)
+        shard("repair", empty, second)
+        eventually(lambda: ask(new, "ACL USERS") == [[b"ann", b"default"]])
+
+
+def test_tokens_rise_after_the_restore_of_a_backup_from_before_a_move(tmp_path, connect):
+    def restore(number):
+        groups[number].kill(1)
+        groups[number].wipe(1)
+        config = groups[number].nodes[1].directory / "respraft.toml"
+        assert main(["restore", str(backup), "--config", str(config)]) == 0
+        groups[number].start(1)
+        shard("repair", *groups.addresses())
+        backup.unlink()
+
+    def token():
+        return ask(connect(groups.port(2)), "SET a v | RAFT.REVISION a")[1]
+
+    backup = tmp_path / "backup"
+    with Sharded(tmp_path, nodes=1) as groups:
+        first, second = groups.start().create().addresses()
+        for _ in range(2):  # This raises its revisions as a long life does.
+            assert main(["backup", "--one-group", first, str(backup)]) == 0
+            restore(1)
+        assert main(["backup", "--one-group", second, str(backup)]) == 0
+        shard("move", first, "--slots", 0, "--to", 2)
+        before = token()
+        restore(2)
+        assert token() > before

@@ -164,7 +164,7 @@ def _target_decides() -> Sequence[Replacement]:
 def _keeps_revisions() -> Sequence[Replacement]:
     """Without the second edit, STEP would fill the log until the revisions are high enough."""
     is_later = "ctx.revision >> PLACE_BITS > move.revision >> PLACE_BITS"
-    return [_edited(moves.take, "ahead > 0", "False"), _edited(moves.step, is_later, "True")]
+    return [_edited(moves.take, "given.revision >> PLACE_BITS", "0"), _edited(moves.step, is_later, "True")]
 
 
 _moving: Final = partial(Mutation, kind=MovingSimulation, overrides={"nodes": 1})

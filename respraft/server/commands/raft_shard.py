@@ -36,6 +36,7 @@ class Description(msgspec.Struct, frozen=True):
     is_replaced: bool
     databases: list[int]
     """Those that have keys."""
+    applied_index: int
 
 
 @raft_command(
@@ -98,14 +99,15 @@ async def _describe(server: ServerView, *, is_current: bool) -> Reply:
         shared = msgpack.decode(await server.groups.run(SHARED), type=Shared)
         if shared.users or shared.settings:
             digest = sha256(msgpack.encode(replace(shared, version=0))).hexdigest()
-    slots = server.slots
+    slots, status = server.slots, server.stats.raft_status()
     description = Description(
-        card_of(server.stats.raft_status(), server.config.node.group if slots is None else slots.group),
+        card_of(status, server.config.node.group if slots is None else slots.group),
         sum([size.keys for size in server.stats.database_sizes().values()]),
         digest,
         None if slots is None else slots.map,
         slots is not None and server.groups.is_replaced(),
         list(server.stats.database_sizes()),
+        status.applied_index,
     )
     return msgspec.json.encode(description)
 
