@@ -18,7 +18,15 @@ from respraft.cli.survey import at
 from respraft.config.values import ConfigError
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import FIRST_GROUP, GroupNode, ShardMap
-from respraft.net.client import Connection, Server, ServerError, fields_of, server_at
+from respraft.net.client import (
+    Connection,
+    Server,
+    ServerError,
+    ServerRefused,
+    WrongServer,
+    fields_of,
+    server_at,
+)
 from respraft.net.url import parse_urls
 
 PAUSE_S_MAX: Final = 3600
@@ -108,7 +116,7 @@ def _add(call: _Run) -> Document:
     if others or url.path:
         raise ConfigError("NEW must be the host:port of one node. Add one group at a time")
     seed = first_group(call.servers)
-    server = structs.replace(at(seed.server, server_at(url).address), may_be_open=True)
+    server = _log_in_to_new(seed.server, server_at(url))
     groups = all_groups(seed, without=members.half_added(seed, server))
     first, planned = groups[FIRST_GROUP], members.planned_with(groups, server)
     call.say(f"The group at {server.address} becomes group {planned.group}.")
@@ -117,6 +125,21 @@ def _add(call: _Run) -> Document:
             members.add(first, server, planned)
         call.say("Added. `respraft shard rebalance` gives it slots.")
     return {"group": planned.group}
+
+
+def _log_in_to_new(known: Server, new: Server) -> Server:
+    """Return a new group with the login of its address, or with that of the cluster if it has the users."""
+    usual = structs.replace(at(known, new.address), may_be_open=True)
+    own = structs.replace(usual, user=new.user, password=new.password, password_as_saved="")
+    try:
+        return reach([own, usual] if new.password else [usual])
+    except WrongServer:
+        raise
+    except ServerRefused as error:
+        if new.password or not known.password:
+            raise
+        remedy = f"A new group has no users yet: name it as redis://default:PASSWORD@{new.address}"
+        raise ServerRefused(f"{str(error).rstrip('.')}. {remedy}") from error
 
 
 def _remove(call: _Run) -> Document:

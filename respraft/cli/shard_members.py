@@ -38,7 +38,7 @@ from respraft.keyspace.shard_map import (
     SlotRange,
     merged,
 )
-from respraft.net.client import Server, ServerFailed
+from respraft.net.client import Server, ServerFailed, ServerRefused
 from respraft.server.commands.raft_shard import Description
 
 _REPEAT: Final = "Other groups may be changed already: repeat this command"
@@ -199,9 +199,10 @@ def add(first: Group, server: Server, planned: ShardMap) -> None:
         send(server, "CREATE", replace(planned, cards=cards), outcome=_REPEAT)
     end_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < end_s:
-        maps = [group.map for group in all_groups(first).values()]
-        if all(planned.group in each.groups() and each.shared_version for each in maps):
-            return
+        with contextlib.suppress(ServerRefused):  # The new group does not know this user yet.
+            maps = [group.map for group in all_groups(first).values()]
+            if all(planned.group in each.groups() and each.shared_version for each in maps):
+                return
         time.sleep(POLL_S)
     raise Failed(
         f"group {planned.group} was added, but not all groups know it yet. See `respraft shard status`"
@@ -249,10 +250,11 @@ def settled_groups(servers: Sequence[Server], *, cancels: bool) -> list[Group]:
     numbers, groups = _numbers(servers, found, wanted), []
     if sorted(numbers) != wanted:
         raise wrong(f"name one node of each of the groups {', '.join(map(str, wanted))}")
+    login = next(server for server, each in zip(servers, found, strict=True) if each.map is not None)
     for server, number, each in zip(servers, numbers, found, strict=True):
         for old in {known.cards[number] for known in maps if number in known.cards}:
             if old.origin != each.card.origin:
-                _refuse_if_running(server, old)
+                _refuse_if_running(login if each.map is None else server, old)
         if each.map is None:  # It is like a restored group that has no slots.
             about = replace(each, card=replace(each.card, group=number), is_replaced=True)
             groups.append(Group(server, about, ShardMap(maps[0].name, (), {}, number)))

@@ -196,3 +196,16 @@ def test_tokens_rise_after_the_restore_of_a_backup_from_before_a_move(tmp_path, 
         before = token()
         restore(2)
         assert token() > before
+
+
+def test_a_new_group_has_a_login_of_its_own_because_it_lacks_the_users(tmp_path, connect, capsys):
+    with Sharded(tmp_path, nodes=1) as groups:
+        first, new = groups.start().addresses()
+        rules = "ACL SETUSER op on >pw +raft.status +raft.shard | ACL SETUSER default off"
+        assert ask(connect(groups.port(1)), rules) == [b"OK", b"OK"]
+        first = f"redis://op:pw@{first}"
+        shard("enable", first)
+        assert main(["shard", "add", first, new]) == 2
+        assert f"redis://default:PASSWORD@{new}" in capsys.readouterr().err
+        for _repeated in range(2):
+            shard("add", first, f"redis://default:any@{new}")
