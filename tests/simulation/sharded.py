@@ -27,7 +27,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from respraft.compat import FEATURE_LEVEL
-from respraft.config import TICK_MS
+from respraft.config import TICK_MS, MemberConfig
 from respraft.engine.effect_types import Message
 from respraft.engine.effects import FOR_ALL_GROUPS, MAP_CHANGED, MESSAGE
 from respraft.keyspace.record import META, RECORDS, SLOT_INDEX, prefix_of, without_place
@@ -309,6 +309,12 @@ class RaftGroup(Simulation):
         return slots is not None and (
             slots.owners[slot] == self.number or is_in(slot, slots.map.move, Phase.GIVEN, Phase.PURGING)
         )
+
+    def _make_node(self, node_id: NodeId, members: tuple[MemberConfig, ...]) -> SimulatedNode:
+        """Give each group its own origin, which is the incarnation of a founder. Real ones are random."""
+        node = super()._make_node(node_id, members)
+        node.incarnation += 100 * (self.seed % 10 - FIRST_GROUP)
+        return node
 
     def _check_state(self, node: SimulatedNode) -> None:
         """Leave out the check of revisions, because a script writes several strings."""
