@@ -6,6 +6,7 @@ from dataclasses import asdict, dataclass
 
 from respraft.cli.output import plural, print_json, print_table, say
 from respraft.cli.shard_groups import Group, all_groups, ask_group, contradiction
+from respraft.cli.shard_members import parse_slots
 from respraft.cli.survey import SILENCE_S, survey_any
 from respraft.exit_codes import EXIT_FAILED, EXIT_OK
 from respraft.keyspace.shard_map import SLOTS, ShardMap
@@ -45,7 +46,7 @@ def show(seed: Group, *, as_json: bool) -> int:
     if as_json:
         print_json({"healthy": is_healthy, "works": not broken, "groups": [*map(asdict, groups)]})
         return EXIT_OK if is_healthy else EXIT_FAILED
-    lost = sum(each.slot_count for each in broken)
+    lost = count_unusable(groups)
     say(f"{plural(lost, 'slot')} of {SLOTS} cannot be used." if lost else "All slots are served.")
     for each in groups:
         for finding in filter(None, (*each.findings, each.activity)):
@@ -63,6 +64,15 @@ def show(seed: Group, *, as_json: bool) -> int:
     print()
     print_table(["group", "slots", "leader", "ready", "keys"], rows)
     return EXIT_OK if is_healthy else EXIT_FAILED
+
+
+def count_unusable(groups: list[GroupState]) -> int:
+    """Count the slots that only broken groups have. A restored one may name slots that it has given away."""
+    slots: dict[bool, set[int]] = {False: set(), True: set()}
+    for each in groups:
+        for first, last in parse_slots(each.slots or "none"):
+            slots[each.works].update(range(first, last + 1))
+    return len(slots[False] - slots[True])
 
 
 def _state_of(seed: Group, group: int) -> GroupState:
