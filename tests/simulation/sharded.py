@@ -695,4 +695,6 @@ class MovingSimulation(ShardedSimulation):
         }
 
     def _draw_sizes(self) -> sizes.Sizes:
-        return sizes.Sizes({**sizes.BY_SEED, **OF_MOVES}, random.Random(f"sizes {self.seed}"))
+        return sizes.Sizes(
+            {**sizes.BY_SEED, **sizes.OF_PIECES, **OF_MOVES}, random.Random(f"sizes {self.seed}")
+        )

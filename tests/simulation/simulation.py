@@ -214,7 +214,11 @@ class Simulation:
         self._asked = 0
 
         self.switch = sizes.Switch()
-        table = {**sizes.BY_SEED, **({} if self.faults.accounts else sizes.WITHOUT_ACCOUNTS)}
+        table = {
+            **sizes.BY_SEED,
+            **({} if self.faults.accounts else sizes.WITHOUT_ACCOUNTS),
+            **sizes.OF_PIECES,
+        }
         self.sizes = sizes.Sizes(table, random.Random(f"sizes {seed}") if self.faults.own_sizes else None)
         self._has_all_types = bool(self.faults.all_types or self.faults.churn)
         self.reference: Reference

@@ -70,11 +70,6 @@ BY_SEED: Final[Table] = {
     "keyspace.stream_groups._ACKNOWLEDGED_MAX": (100, 1, 3),
     "keyspace.generations.ROW_OVERHEAD_BYTES": (100, 10),
     "keyspace.rows.ROW_OVERHEAD_BYTES": (200, 50),  # MEMORY USAGE shows it, also to scripts.
-    "keyspace.pieces.PIECE_ROWS PIECE_BYTES ROW_BYTES RECORDS_AT_ONCE": (
-        (1000, 256 << 10, 1024, 100),
-        (1, 256 << 10, 1024, 1),
-        (3, 60, 20, 2),
-    ),
     "keyspace.script_cache.LOADED_BYTES_MAX": (64 << 20, 600),
     # With low limits, commands fail after they have changed something, and entries end early.
     "engine.budget.WRITE_WORK_MAX TRANSACTION_WORK_MAX": ((100_000, 300_000), (150, 150), (150, 450)),
@@ -89,6 +84,15 @@ WITHOUT_ACCOUNTS: Final[Table] = {
 }
 """Like `BY_SEED`, for runs without `tests/support/accounts.py`. It needs RAFT.ONCE, EVALSHA and long
 lists."""
+
+OF_PIECES: Final[Table] = {
+    "keyspace.pieces.PIECE_ROWS PIECE_BYTES ROW_BYTES RECORDS_AT_ONCE": (
+        (1000, 256 << 10, 1024, 100),
+        (1, 256 << 10, 1024, 1),
+        (3, 60, 20, 2),
+    ),
+}
+"""Like `BY_SEED`. Draw them last: a new line in front of others changes the run of each seed."""
 
 BY_NODE: Final[Table] = {
     "keyspace.keyspace.BUFFERED_WHILE_BUSY": (1.25, 1.0, 4.0),

@@ -14,6 +14,7 @@ FORMAT: Final = {
     "list_chunks.LENGTH_BYTES _SHORT_MAX": "The width of a stored length, and the most that two bytes hold.",
     "shard_map.SLOTS FIRST_GROUP": "The protocol of Redis Cluster, and a stored number.",
     "shard_map.VERSIONS_A_LIFE": "A step between stored versions.",
+    "shard_map.BASES_MAX": "Only moves use it, and `sharded.OF_MOVES` varies it.",
     "once_replies._BY_SLOT": "A stored number.",
     "record.PIECES": "A stored number.",
     "slots._MASK": "The protocol of Redis Cluster.",
@@ -71,7 +72,7 @@ OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARD
 """The shard of a key differs between processes, so a seed would not repeat its evictions.
 `tests/unit/keyspace/test_row_cache.py` has shards."""
 
-TABLES: Final = {**sizes.BY_SEED, **sizes.WITHOUT_ACCOUNTS, **sizes.BY_NODE}
+TABLES: Final = {**sizes.BY_SEED, **sizes.WITHOUT_ACCOUNTS, **sizes.OF_PIECES, **sizes.BY_NODE}
 VARIED: Final = [name for line in TABLES for name in sizes.names_in(line)]
 SOURCES: Final = {
     path.stem: ast.parse(path.read_text(encoding="utf-8"))

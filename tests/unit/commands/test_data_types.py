@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from respraft import version
 from respraft.commands.registry import KEYSPACE_COMMANDS, lookup
 from respraft.commands.types.table import TYPES
 from respraft.engine.catalog.definition import defined_in
@@ -55,6 +56,8 @@ class Node:
 
 @pytest.fixture(params=[*TYPES.values(), counter_type.CounterType()], ids=lambda kind: kind.name)
 def kind(request, monkeypatch):
+    if request.param not in TYPES.values() and version.kind() == "compiled":
+        pytest.skip("only a compiled module can inherit from a compiled class")
     monkeypatch.setitem(TYPES, request.param.number, request.param)
     return request.param
 
