@@ -29,7 +29,7 @@ PIPELINE: Final = 200
 CLIENTS: Final = 4
 """Of each group."""
 HASHES: Final = 20_000
-"""Of each group."""
+"""Of all groups together, so that a hash is written equally often in each cluster."""
 VALUE: Final = b"v" * 100
 SETTINGS: Final = {"node": {"memory_bytes": 2 << 30}}
 
@@ -50,7 +50,7 @@ class Subject:
             for task in Path(f"/proc/{pid}/task").iterdir():
                 os.sched_setaffinity(int(task.name), {cores[place % len(cores)]})
         self._numbers = count()
-        self.hashes = self.new_keys(HASHES)
+        self.hashes = self.new_keys(HASHES // (groups or 1))
 
     def new_keys(self, each: int) -> dict[int, list[bytes]]:
         """Return so many unused keys for each group."""
@@ -64,11 +64,16 @@ class Subject:
         return keys
 
     def send(self, commands: dict[int, list[bytes]]) -> float:
-        """Send each group its commands. Return the seconds until the last reply."""
+        """Send each group its commands, to one group for each core at a time. Return the seconds."""
+        groups, cores = list(commands), len(os.sched_getaffinity(0))
+        turns = [groups[at : at + cores] for at in range(0, len(groups), cores)]
+        return sum(self._send_at_once({group: commands[group] for group in turn}) for turn in turns)
+
+    def _send_at_once(self, commands: dict[int, list[bytes]]) -> float:
         with selectors.DefaultSelector() as waiting, ExitStack() as connections:
             began_s = time.perf_counter()
             for group, own in commands.items():
-                pipelines = (own[at : at + PIPELINE] for at in range(0, len(own), PIPELINE))
+                pipelines = iter([own[at : at + PIPELINE] for at in range(0, len(own), PIPELINE)])
                 for _ in range(CLIENTS):
                     client = connections.enter_context(
                         socket.create_connection((LOOPBACK, self.cluster.port(group)))
@@ -104,7 +109,7 @@ def _exchange(client: socket.socket, pipelines: Iterator[list[bytes]]) -> Iterat
 def hsets(subject: Subject, requests: int, run: int) -> dict[int, list[bytes]]:
     each = requests // len(subject.hashes)
     return {
-        group: [packed(["HSET", keys[at % HASHES], "f", b"%d" % run + VALUE]) for at in range(each)]
+        group: [packed(["HSET", keys[at % len(keys)], "f", b"%d" % run + VALUE]) for at in range(each)]
         for group, keys in subject.hashes.items()
     }
 
@@ -160,7 +165,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         subjects = {n: Subject(stack, Path(directory, str(n)), n) for n in (1, UNSHARDED, *options.groups)}
         for subject in subjects.values():
-            subject.send(hsets(subject, HASHES * len(subject.hashes), 0))
+            subject.send(hsets(subject, HASHES, 0))
         print("HSET of existing hashes: rate, and processor time of a command")
         compare(subjects, hsets, options, flushes=False)
         print("SET of new keys, with the flush of the state")

@@ -49,7 +49,7 @@ def measure(
 ) -> float:
     """Run a command that moves keys to the last port. Print the figures, and return the keys a second."""
     draws, waits, before = random.Random(0), [], memory()
-    most, errors = before, 0
+    most, errors, longest_s = before, 0, 0.0
     with (
         redis.RedisCluster(LOOPBACK, ports[0], socket_timeout=60) as client,
         tempfile.TemporaryFile() as output,
@@ -59,10 +59,12 @@ def measure(
             while program.poll() is None:
                 due_s = began_s + len(waits) / WRITES_A_S
                 time.sleep(max(0, due_s - time.perf_counter()))
+                sent_s = time.perf_counter()
                 try:
                     client.set(f"key:{draws.randrange(keys)}", VALUE)
                 except redis.RedisError:
                     errors += 1
+                longest_s = max(longest_s, time.perf_counter() - sent_s)
                 waits.append(1000 * (time.perf_counter() - due_s))
                 most = max(most, memory()) if len(waits) % 20 == 0 else most
         took_s = time.perf_counter() - began_s
@@ -74,7 +76,7 @@ def measure(
     print(
         f"{name}, {keys:,} keys: {moved:,} moved in {took_s:.1f} s, {moved / took_s:,.0f} /s. Writes: median "
         f"{statistics.median(waits):.1f} ms, p99 {statistics.quantiles(waits, n=100)[-1]:.0f} ms, most "
-        f"{max(waits):.0f} ms, {errors} errors"
+        f"{max(waits):.0f} ms, longest reply {1000 * longest_s:.0f} ms, {errors} errors"
         + (f". Largest node: {before >> 20} to {most >> 20} MiB. Left out: {skipped}" if before else ""),
         flush=True,
     )
