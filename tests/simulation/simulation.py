@@ -176,6 +176,11 @@ def failure_of(run: Callable[[], None], of_run: sizes.Sizes) -> str:
     return ""
 
 
+def _drawn_sizes(seed: int, faults: Faults) -> sizes.Sizes:
+    table = {**sizes.BY_SEED, **({} if faults.accounts else sizes.WITHOUT_ACCOUNTS), **sizes.OF_PIECES}
+    return sizes.Sizes(table, random.Random(f"sizes {seed}") if faults.own_sizes else None)
+
+
 class Simulation:
     """The run of one seed. Implements `node.World` and `client.History`."""
 
@@ -214,12 +219,7 @@ class Simulation:
         self._asked = 0
 
         self.switch = sizes.Switch()
-        table = {
-            **sizes.BY_SEED,
-            **({} if self.faults.accounts else sizes.WITHOUT_ACCOUNTS),
-            **sizes.OF_PIECES,
-        }
-        self.sizes = sizes.Sizes(table, random.Random(f"sizes {seed}") if self.faults.own_sizes else None)
+        self.sizes = _drawn_sizes(seed, self.faults)
         self._has_all_types = bool(self.faults.all_types or self.faults.churn)
         self.reference: Reference
         self.long_commands = LongCommands(self)
