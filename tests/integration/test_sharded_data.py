@@ -41,6 +41,8 @@ def refusal(*words):
 
 def started(stack, *words, **options):
     command = [sys.executable, "-m", "respraft", *map(str, words)]
+    # A shell starts programs in the background with SIGINT ignored, and tests inherit this.
+    options["preexec_fn"] = lambda: signal.signal(signal.SIGINT, signal.SIG_DFL)
     process = stack.enter_context(subprocess.Popen(command, cwd=REPOSITORY, text=True, **options))
     stack.callback(process.terminate)
     return process
