@@ -182,15 +182,18 @@ def config_text(plan: Plan, node_id: int) -> str:
         "cluster": f'id = "{cluster_id}"\nsecret_file = {json.dumps(str(plan.secret_path))}\n'
         f"members = [\n{members},\n]",
     }
+    if plan.group:
+        given["node"] += "\nsharded = true"
     for section, port in plan.ports(node_id).items():
         given[section] = f'listen = "{HOST}:{port}"'
     text = f"# Node {node_id} of a cluster started with `respraft cluster`. Edits are kept.\n"
     text += "# Keys after a # have their default value. `respraft server --example-config` explains them.\n"
+    not_shown = ("id", "memory_bytes", "group", "sharded", "per_host")
     for section, table in SECTIONS.items():
         text += f"\n[{section}]\n"
         text += given[section] + "\n" if section in given else ""
         for each in dataclasses.fields(table):
-            if isinstance(each.default, int) and each.name not in ("id", "memory_bytes", "group", "per_host"):
+            if isinstance(each.default, int) and each.name not in not_shown:
                 text += f"# {each.name} = {json.dumps(each.default)}\n"
     return text
 

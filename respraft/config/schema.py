@@ -110,6 +110,10 @@ class NodeConfig:
     group adds 10 to all ports (from group 11 on, see docs/sharding.md), and has the subdirectory group-N in
     `data_dir` and `backup.directory`. 0: use the settings as they are."""
 
+    sharded: bool = False
+    """Refuse keys until this node's group is in a sharded cluster, so that it stays empty for `respraft shard
+    create`. A node with a `group` from 2 on always does."""
+
     per_host: int = limit(1, 1, 1000)
     """How many nodes share this host. They divide the default of `memory_bytes`."""
 

@@ -98,7 +98,8 @@ class Server:
         self.replica = node.replica
         self.replica.readiness.active = True
         self.config = node.config
-        self._needs_map = node.config.node.group > FIRST_GROUP  # MOVED may name a node that lost its data.
+        # MOVED may still name a node that has lost its data.
+        self._needs_map = node.config.node.sharded or node.config.node.group > FIRST_GROUP
         self.table = CommandTable(table.commands, self._allows, refused=table.refused, absent=table.absent)
         self.stop = stop
         self.may_only_read: Callable[[Command], bool] = keyspace.may_only_read if keyspace else _never

@@ -241,10 +241,19 @@ def test_a_restored_group_has_no_contact_until_it_is_repaired(tmp_path, capsys):
 def test_the_launcher_forms_a_sharded_cluster_and_finds_it_again(tmp_path):
     port = free_base([10, 100, 110, 200, 210])
     command = [sys.executable, "-m", "respraft", "cluster", "--port", str(port), "--dir", str(tmp_path)]
+
+    def takes_a_key():
+        try:
+            with redis.Redis(LOOPBACK, port, retry=None) as client:
+                return client.set("{b}early", 1)
+        except redis.RedisError:
+            return False
+
     for expected in (1, 2):
         words = [*command, "--groups", "2", "--nodes", "1"]
         with subprocess.Popen(words, cwd=REPOSITORY, stdout=subprocess.PIPE, text=True) as launcher:
             try:
+                eventually(takes_a_key)  # An impatient client does not spoil the empty group.
                 assert "Ready. Try:\n" in launcher.stdout
                 with redis.RedisCluster(LOOPBACK, port) as client:
                     assert [client.incr("a"), client.incr("b")] == [expected] * 2

@@ -54,7 +54,7 @@ REPLACED: Final = (
 )
 
 WITHOUT_MAP: Final = (
-    "this node has a node.group, but is in no sharded cluster yet. Run `respraft shard create` or "
+    "this node is meant for a group, but is in no sharded cluster yet. Run `respraft shard create` or "
     "`shard add`, or `shard repair` if its group has lost its data"
 )
 
