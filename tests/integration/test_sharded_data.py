@@ -22,6 +22,7 @@ from tests.integration.eventually import eventually
 from tests.integration.groups import Sharded
 from tests.integration.ports import LOOPBACK, free_base
 from tests.integration.redis import port_of, redis_server
+from tests.unit.commands.redis_server import REFERENCE
 
 LIBRARY = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
 KEYS = {b"key:%d" % number: b"%d" % number for number in range(6000)}
@@ -244,6 +245,7 @@ def test_the_commands_of_one_server_are_divided_by_slot(empty, tmp_path):
         assert "2 differences" in respraft("import", "--verify", *both).stdout
 
 
+@pytest.mark.requires_tool(REFERENCE)
 def test_a_redis_cluster_with_other_ranges_is_followed(empty, tmp_path):
     ranges = [SlotRange(0, 2999, 1), SlotRange(3000, 16383, 2)]
     with redis_cluster(tmp_path, ranges) as ports, ExitStack() as stack:
