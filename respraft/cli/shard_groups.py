@@ -2,9 +2,9 @@
 
 import time
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -25,6 +25,14 @@ PATIENCE_S: Final = 15.0
 POLL_S: Final = 0.1
 
 UNCHANGED: Final = "Nothing was changed"
+
+_REFUSALS: Final = ("ERR", "NOPERM")
+
+T = TypeVar("T")
+
+
+class Unanswered(Failed):
+    """A node or its leader was lost during a request, which may have been carried out."""
 
 
 class Group(NamedTuple):
@@ -58,7 +66,7 @@ def describe(server: Server, silence_s: float = SILENCE_S, *, is_current: bool =
         reply = connection.ask(["RAFT.SHARD", "CURRENT" if is_current else "STATUS"])
     if isinstance(reply, ServerError):
         reason = "its release has no sharding. Upgrade it" if "unknown command" in str(reply) else reply
-        kind = ServerRefused if str(reply).startswith(("ERR", "NOPERM")) else ServerFailed
+        kind = ServerRefused if str(reply).startswith(_REFUSALS) else ServerFailed
         raise kind(f"{server.address} cannot describe its group: {reason}")
     return msgspec.json.decode(reply, type=Description)
 
@@ -91,18 +99,26 @@ def ask_group(seed: Group, card: Card, silence_s: float = SILENCE_S, *, is_curre
     return first_answer([seed.server, *servers] if card.group == seed.map.group else servers, ask)
 
 
+def patiently(call: Callable[[], T]) -> T:
+    """Repeat a call while nodes are lost or elect a leader. Raises its last error."""
+    end_s = time.monotonic() + PATIENCE_S
+    while True:
+        try:
+            return call()
+        except (ServerFailed, Unanswered) as error:
+            if isinstance(error, ServerRefused) or time.monotonic() > end_s:
+                raise
+        time.sleep(POLL_S)
+
+
 def all_groups(seed: Group, without: int = 0) -> dict[int, Group]:
     """Return the present state of each group, but for one. Wait for elections. Raises ServerFailed."""
 
-    def patiently(card: Card) -> Group:
-        end_s = time.monotonic() + PATIENCE_S
-        while True:
-            try:
-                return ask_group(seed, card)
-            except ServerFailed as error:
-                if isinstance(error, ServerRefused) or time.monotonic() > end_s:
-                    raise type(error)(f"group {card.group} does not answer: {error}") from error
-                time.sleep(POLL_S)
+    def ask(card: Card) -> Group:
+        try:
+            return patiently(lambda: ask_group(seed, card))
+        except ServerFailed as error:
+            raise type(error)(f"group {card.group} does not answer: {error}") from error
 
     found: dict[int, Group] = {}
     while True:
@@ -116,7 +132,7 @@ def all_groups(seed: Group, without: int = 0) -> dict[int, Group]:
             card for card in missing if card.group == seed.map.group
         ] or missing  # Its map may be newer.
         with ThreadPoolExecutor(len(missing)) as threads:
-            found |= {group.map.group: group for group in threads.map(patiently, missing)}
+            found |= {group.map.group: group for group in threads.map(ask, missing)}
 
 
 def newest_cards(maps: Iterable[ShardMap]) -> dict[int, Card]:
@@ -174,6 +190,7 @@ def send(server: Server, *args: object, outcome: str = UNCHANGED) -> None:
         with Connection(server) as connection:
             reply = connection.ask(["RAFT.SHARD", *words])
     except ServerFailed as error:
-        raise Failed(f"{error}. {outcome}") from error
+        raise (Failed if isinstance(error, ServerRefused) else Unanswered)(f"{error}. {outcome}") from error
     if isinstance(reply, ServerError):
-        raise Failed(f"{server.address}: {str(reply).removeprefix('ERR ')}. {outcome}")
+        kind = Failed if str(reply).startswith(_REFUSALS) else Unanswered
+        raise kind(f"{server.address}: {str(reply).removeprefix('ERR ')}. {outcome}")

@@ -16,6 +16,7 @@ from respraft.cli.shard_groups import (
     all_groups,
     ask_group,
     newest_ranges,
+    patiently,
     refuse_replaced,
     send,
     wrong,
@@ -122,7 +123,7 @@ def carry_out(
         sources = sorted({step.source for step in steps})
         for source in sources:
             ranges = tuple(SlotRange(s.first, s.last, s.target) for s in steps if s.source == source)
-            send(groups[source].server, "PLAN", Plan(ranges, pause_ms), outcome="Repeat this command")
+            _store(groups[source], Plan(ranges, pause_ms))
         groups = watch(_again(groups), "Moving slots")
         left_out = {slot for source in sources for slot in groups[source].map.plan.skipped} - skipped
         if not left_out:
@@ -131,6 +132,17 @@ def carry_out(
             break
         skipped |= left_out
     return done, sorted(skipped)
+
+
+def _store(source: Group, plan: Plan) -> None:
+    """Give a group its plan, through any of its nodes. A try without an answer may have arrived."""
+
+    def attempt() -> None:
+        now = ask_group(source, source.about.card)
+        if not now.map.plan.ranges and all(now.map.owns(each.first, each.last) for each in plan.ranges):
+            send(now.server, "PLAN", plan, outcome="Repeat this command")
+
+    patiently(attempt)
 
 
 def watch(groups: dict[int, Group], title: str) -> dict[int, Group]:

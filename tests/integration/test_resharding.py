@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 import redis
 
+from respraft.cli import shard_moves
 from respraft.cli.main import main
 from respraft.keyspace.slots import slot_of
 from tests.integration import wire
@@ -209,3 +210,29 @@ def test_a_plan_outlives_its_program_and_the_leaders_of_both_groups(tmp_path, sh
         shard("drain", groups.addresses()[0], 1)
         with groups[2].client(groups[2].leader()) as client:
             assert client.dbsize() == 20_000 and client.get("key:777") == b"777"
+
+
+@pytest.mark.parametrize("arrives", [False, True])
+def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
+    tmp_path, shard, monkeypatch, arrives
+):
+    with Sharded(tmp_path) as groups:
+        groups.start().create("0-16383", "none")
+        send, alive = shard_moves.send, dict(groups[1].nodes)
+
+        def killing(server, *args, **options):
+            if len(alive) == 3:
+                if arrives:
+                    send(server, *args, **options)
+                (victim,) = [each for each, node in alive.items() if node.client_port == server.port]
+                groups[1].kill(victim)
+                del alive[victim]
+            send(server, *args, **options)
+
+        monkeypatch.setattr(shard_moves, "send", killing)
+        moved = shard("move", groups.addresses()[0], "--slots", "0-99", "--to", 2)["moves"]
+        assert moved == [{"first": 0, "last": 99, "source": 1, "target": 2}] and len(alive) == 2
+        assert [each["slots"] for each in shard("status", groups.addresses()[1])["groups"]] == [
+            "100-16383",
+            "0-99",
+        ]
