@@ -232,7 +232,5 @@ def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
         monkeypatch.setattr(shard_moves, "send", killing)
         moved = shard("move", groups.addresses()[0], "--slots", "0-99", "--to", 2)["moves"]
         assert moved == [{"first": 0, "last": 99, "source": 1, "target": 2}] and len(alive) == 2
-        assert [each["slots"] for each in shard("status", groups.addresses()[1])["groups"]] == [
-            "100-16383",
-            "0-99",
-        ]
+        shown = shard("status", groups.addresses()[1], code=1)["groups"]
+        assert [each["slots"] for each in shown] == ["100-16383", "0-99"]
