@@ -7,30 +7,30 @@ new servers for each scene, so that no row inherits the data of another.
 
 A workload that fails on a peer leaves a gap in the table, and the exit code is 1; so it is where `--compare`
 finds that something has become slower. A long run can be made in pieces: with `--add` the workloads that the
-file of `--json` has already are kept and not measured again.
+file of `--json` has already are kept and not measured again. `--again` measures the chosen ones anew.
 """
 
 import argparse
 import json
+import math
 import subprocess
 import sys
 import tempfile
+import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-import redis
-
-from benchmarks import applications
+from benchmarks import applications, results
 from benchmarks.compare import compare, read, render_changes
-from benchmarks.load import Volume, fill
-from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped, wait_until_quiet
-from benchmarks.peers import EtcdCluster, Peer, RedisServer, RespraftCluster, not_installed
+from benchmarks.load import FAILURES, Volume, fill
+from benchmarks.machine import Machine, end_servers_on_sigterm, examine, stopped
+from benchmarks.peers import EtcdCluster, Peer, RedisServer, RespraftCluster, installation, not_installed
 from benchmarks.picture import as_svg, figure_of
-from benchmarks.table import BRIEF, COLUMNS, MEASURE, Medians, medians, render
+from benchmarks.table import BRIEF, COLUMNS, EARLIER, MEASURE, Medians, medians, render
 from benchmarks.workload import (
     BULLMQ,
     DATA_TYPES,
@@ -40,17 +40,19 @@ from benchmarks.workload import (
     READS,
     SCRIPTS,
     STANDARD,
+    SUSTAINED_S,
     VALUE_BYTES,
     Measurement,
     Workload,
 )
-from respraft.cli.bench import Figures, LoadFailed
 from tests.compat.applications import node_packages
 from tests.integration.cluster import Settings
 
 PEERS: Final = (RespraftCluster, RedisServer, EtcdCluster)
 
-_QUICK_REQUESTS: Final = 10_000
+RUNS: Final = 3
+
+_QUICK_S: Final = 1.0
 _QUICK_KEYS: Final = 20_000
 
 
@@ -75,14 +77,15 @@ def main() -> int:
     """Measure what the command line asks for, and print it."""
     end_servers_on_sigterm()
     options = _parse()
-    kept = _kept(options.json) if options.add else None
-    result = _Result(_measurements(kept) if kept else [])
-    known = {one.workload for one in result.measurements}
+    kept = results.load(options.json) if options.add else {}
+    kept = kept if "measurements" in kept else {}
     order = _workloads(options)
-    workloads = _runnable(
-        result, [one for one in order if one.title not in known and _chosen(one, options.only)]
-    )
+    chosen = [one for one in order if _chosen(one, options)]
     peers = _present(_peers(options))
+    anew = {(one.title, peer.name) for one in chosen for peer in peers if options.again}
+    result = _Result([one for one in results.measurements(kept) if (one.workload, one.peer) not in anew])
+    known = {one.workload for one in result.measurements}
+    workloads = _runnable(result, [one for one in chosen if options.again or one.title not in known])
     if not peers or not (workloads or kept):
         print("nothing to measure", file=sys.stderr)
         return 2
@@ -98,9 +101,8 @@ def main() -> int:
         with _running(options, together) as running:
             for _ in _measure_scene(result, running, together, options):
                 result.sort(order)
-                if options.json:  # After each: what was measured stays, whatever ends the run.
-                    document = _document(machine, versions, result.measurements)
-                    options.json.write_text(document, encoding="utf-8")
+                # After each: what was measured stays, whatever ends the run.
+                results.store(options.json, **_sections(machine, versions, result.measurements))
     cells = medians(result.measurements)
     _print_result(machine, versions, cells, result.measurements, BRIEF if options.brief else tuple(COLUMNS))
     if options.picture and any(workload != IDLE for workload, _peer in cells):
@@ -113,40 +115,50 @@ def main() -> int:
 
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("--runs", type=int, default=5, help="repetitions, interleaved (default 5)")
-    parser.add_argument("--requests", type=int, default=100_000, help="per run at P=1; others scale with it")
+    parser.add_argument(
+        "--runs", type=int, help=f"repetitions, interleaved (default {RUNS}; 1 for some rows)"
+    )
+    parser.add_argument("--seconds", type=float, default=math.inf, help="cut each run short after so long")
+    parser.add_argument("--requests", type=int, default=0, help="per run at P=1, instead of a time")
     parser.add_argument("--quick", action="store_true", help="one short run: does it work, not how fast")
     parser.add_argument(
         "--full", action="store_true", help="also 1 and 256 clients, P=64, 10 KB values, other nodes"
     )
-    parser.add_argument("--applications", action="store_true", help="only what applications send")
+    parser.add_argument("--applications", action="store_true", help="all rows of what applications send")
     parser.add_argument(
         "--many-keys", type=int, help=f"keys in the rows about many keys (default {applications.MANY_KEYS:,})"
     )
     parser.add_argument("--redis", help="the program of redis-server (default: the newest on PATH)")
     parser.add_argument("--types", action="store_true", help="commands of all data types")
     parser.add_argument("--scripts", action="store_true", help="scripts and transactions")
-    parser.add_argument("--only", action="append", help="workloads whose title contains this, e.g. 'SET 50'")
+    parser.add_argument(
+        "--only", action="append", help="titles that contain this, e.g. 'SET 50'; $ is the end"
+    )
     parser.add_argument("--peers", action="append", choices=[kind.name for kind in PEERS])
     parser.add_argument(
-        "--against", type=Path, help="also measure the respraft that `pip install --target` put there"
+        "--against", type=installation, help="also measure the respraft that `pip install --target` put there"
+    )
+    parser.add_argument(
+        "--against-once",
+        action="store_true",
+        help=f"it has only the middle run of rows of {SUSTAINED_S:.0f} s",
     )
     parser.add_argument("--dir", type=Path, help="disk for the servers' files (default: the temporary one)")
     parser.add_argument("--json", type=Path, help="also write every measurement to this file")
     parser.add_argument(
         "--add", action="store_true", help="measure what the file of --json does not have yet"
     )
+    parser.add_argument("--again", action="store_true", help="like --add, but replace the chosen workloads")
     parser.add_argument("--picture", type=Path, help="also draw the result into this file, as SVG")
     parser.add_argument("--compare", type=Path, help="a file of --json: exit code 1 if something got slower")
     parser.add_argument("--brief", action="store_true", help="print throughput and CPU only")
     options = parser.parse_args()
+    options.add |= options.again
     if options.add and not options.json:
-        parser.error("--add needs --json")
-    if options.against and not (options.against / "respraft" / "__main__.py").exists():
-        parser.error(f"--against: there is no package respraft in {options.against}")
+        parser.error("--add and --again need --json")
     options.many_keys = options.many_keys or (_QUICK_KEYS if options.quick else applications.MANY_KEYS)
     if options.quick:
-        options.runs, options.requests = 1, _QUICK_REQUESTS
+        options.runs, options.seconds = 1, _QUICK_S
     return options
 
 
@@ -157,7 +169,8 @@ def _workloads(options: argparse.Namespace) -> Sequence[Workload]:
         return FULL if options.full else DATA_TYPES
     rows = applications.workloads(options.many_keys)
     titles = {row.title for row in rows}
-    return rows if options.applications else [*rows, *(one for one in STANDARD if one.title not in titles)]
+    plain = [replace(one, extra=True) for one in STANDARD if one.title not in titles]
+    return rows if options.applications else [*rows, *plain]
 
 
 def _runnable(result: _Result, workloads: Sequence[Workload]) -> Sequence[Workload]:
@@ -184,7 +197,7 @@ def _peers(options: argparse.Namespace, settings: Settings | None = None) -> lis
     )
     peers: list[Peer] = [peer for peer in every if not options.peers or peer.name in options.peers]
     if options.against:
-        peers.append(RespraftCluster(installed=options.against.resolve(), settings=settings))
+        peers.append(RespraftCluster(installed=options.against, settings=settings))
     return peers
 
 
@@ -211,7 +224,7 @@ def _measure_scene(
             filled = True
             peers = [peer for peer in peers if _load(result, peer, workload)]
         if peers:
-            _measure_one(result, peers, workload, run, Volume(options.requests))
+            _measure_one(result, peers, workload, run, options)
             yield
     for peer in peers:
         if peer.pids() != started[peer.name]:
@@ -221,38 +234,31 @@ def _measure_scene(
 def _load(result: _Result, peer: Peer, workload: Workload) -> bool:
     """Give a peer the data that a workload needs. If that fails, stop the peer and return False."""
     try:
-        if workload.scene:
+        if workload.scene and peer.protocol == "redis":
             applications.load(peer.endpoint(), workload)
         else:
             fill(peer)
-    except (LoadFailed, redis.RedisError) as error:
+        peer.settle()
+    except FAILURES as error:
         result.fail(f"loading the data of {workload.title} on {peer.name}", error)
         peer.stop()
         return False
-    wait_until_quiet(peer.pids())
     return True
 
 
 def _turns(workloads: Sequence[Workload], options: argparse.Namespace) -> list[tuple[Workload, int]]:
     """Return the workloads with the numbers of their runs, in the order in which they run.
 
-    Data types and scripts are compared with SET and GET. So all take turns: a node with more data is slower.
+    Data types, scripts and the rows of a scene are compared with each other. So all take turns.
     """
-    if options.types or options.scripts:
-        return [(workload, run) for run in range(options.runs) for workload in workloads]
-    return [(workload, run) for workload in workloads for run in range(options.runs)]
+    turns = [(workload, run) for workload in workloads for run in range(_runs(workload, options))]
+    if options.types or options.scripts or workloads[0].scene:
+        turns.sort(key=lambda turn: turn[1])
+    return turns
 
 
-def _kept(path: Path) -> dict[str, Any] | None:
-    """Return what `--json` wrote before, if it did."""
-    if not path.exists():
-        return None
-    document: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-    return document
-
-
-def _measurements(document: dict[str, Any]) -> list[Measurement]:
-    return [Measurement(**{**one, "figures": Figures(**one["figures"])}) for one in document["measurements"]]
+def _runs(workload: Workload, options: argparse.Namespace) -> int:
+    return int(options.runs or (1 if workload.once else RUNS))
 
 
 def _compare(now: Medians, versions: dict[str, str], path: Path) -> int:
@@ -265,8 +271,11 @@ def _compare(now: Medians, versions: dict[str, str], path: Path) -> int:
     return sum(change.regression for change in changes)
 
 
-def _chosen(workload: Workload, words: Sequence[str] | None) -> bool:
-    return not words or any(word in workload.title for word in words)
+def _chosen(workload: Workload, options: argparse.Namespace) -> bool:
+    """A word that ends with `$` must end the title."""
+    if options.only:
+        return any(word in f"{workload.title}$" for word in options.only)
+    return options.applications or not workload.extra
 
 
 def _present(peers: Sequence[Peer]) -> list[Peer]:
@@ -281,18 +290,22 @@ def _present(peers: Sequence[Peer]) -> list[Peer]:
 
 
 def _measure_one(
-    result: _Result, peers: Sequence[Peer], workload: Workload, run: int, volume: Volume
+    result: _Result, peers: Sequence[Peer], workload: Workload, run: int, options: argparse.Namespace
 ) -> None:
+    volume = Volume(options.requests, options.seconds)
+    earlier_rests = (
+        options.against_once and workload.run_s >= SUSTAINED_S and run != _runs(workload, options) // 2
+    )
     first = run % len(peers)
     for peer in (*peers[first:], *peers[:first]):
-        if not peer.takes(workload):
+        if not peer.takes(workload) or (peer.name == EARLIER and earlier_rests):
             continue
         others = [other for other in peers if other is not peer]
         try:
             with stopped(pid for other in others for pid in other.pids()):
                 measurement = applications.measure_checked(peer, others, workload, run, volume)
-                wait_until_quiet(peer.pids())
-        except (LoadFailed, redis.RedisError) as error:
+                peer.settle()
+        except FAILURES as error:
             result.fail(f"{workload.title} on {peer.name}", error)
             continue
         _print_progress(measurement)
@@ -302,9 +315,9 @@ def _measure_one(
 def _print_progress(one: Measurement) -> None:
     figures = one.figures
     print(
-        f"{one.workload:48} run {one.run + 1} {one.peer:9} {figures.rps:10,.0f}/s "
+        f"{one.workload:54} run {one.run + 1} {one.peer:9} {figures.rps:10,.0f}/s "
         f"p50 {figures.p50_ms:7.2f} ms  p99 {figures.p99_ms:7.2f} ms  CPU {one.cpu_us:6.1f} us  "
-        f"generator {one.generator_share:.2f} cores",
+        f"worst second {one.worst_second:.2f}  generator {one.generator_share:.2f} cores",
         file=sys.stderr,
         flush=True,
     )
@@ -324,21 +337,23 @@ def _print_result(
     print(machine)
     print(", ".join(f"{name} {version}" for name, version in versions.items()))
     print(
-        f"{VALUE_BYTES}-byte values and {KEYS:,} random keys, unless a row differs. {runs} interleaved "
+        f"{VALUE_BYTES}-byte values and {KEYS:,} random keys, unless a row differs. Up to {runs} interleaved "
         f"run(s), medians.\nCPU: all the peer's processes, per request; in the row {IDLE}, of one core. "
         f"Stopped peers took at most {idle:.2f} cores."
     )
 
 
-def _document(machine: Machine, versions: dict[str, str], measurements: Sequence[Measurement]) -> str:
+def _sections(
+    machine: Machine, versions: dict[str, str], measurements: Sequence[Measurement]
+) -> results.Document:
     cells = medians(measurements)
-    document = {
+    return {
+        "date": time.strftime("%Y-%m-%d"),
         "machine": asdict(machine),
         "versions": versions,
         "medians": [{"workload": key[0], "peer": key[1], **asdict(cell)} for key, cell in cells.items()],
         "measurements": [asdict(one) for one in measurements],
     }
-    return json.dumps(document, indent=1) + "\n"
 
 
 if __name__ == "__main__":

@@ -9,19 +9,27 @@ import hashlib
 import json
 import random
 import sys
+import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import redis
 
-from benchmarks.load import Volume, measure, write_keys
+from benchmarks.load import Volume, measure, write_commands, write_keys
+from benchmarks.machine import QUIET_TIMEOUT_S
 from benchmarks.peers import Peer
 from benchmarks.workload import BULLMQ, IDLE, KEYS, VALUE_BYTES, Endpoint, Measurement, Workload
 from respraft.cli.bench import LoadFailed
 from tests.integration.cluster import Settings
+from tests.integration.eventually import eventually
 
 MANY_KEYS: Final = 2_000_000
+
+EXPIRING: Final = 10_000
+"""Locks that expire in a second. That is about the rate at which 50 clients take them."""
+WITHOUT_EXPIRY: Final = "without expiry"
+WITH_EXPIRY: Final = f"while {EXPIRING:,} locks a second expire"
 
 DONE_SHARE: Final = 0.99
 """At least this part of a run's requests must have had their effect. Two locks can draw the same name."""
@@ -54,6 +62,8 @@ _RANDOM: Final = "__rand_int__"
 _VALUE: Final = _RANDOM + random.Random(7).randbytes(VALUE_BYTES).hex()[: VALUE_BYTES - len(_RANDOM)]
 _TTL_MS: Final = "3600000"
 """No key expires during a row."""
+_LOCK_WRITE_S: Final = 80e-6
+"""Time allowed for writing one lock in a pipeline, and for flushing it."""
 _LOCK_NAMES: Final = 2_000_000_000
 _JOB_KEYS: Final = ("jobs:id", "jobs:waiting", "jobs:active", "jobs:completed", "jobs:events")
 _JOB_DATA: Final = json.dumps({"name": "mail", "to": _RANDOM, "attempts": 3, "tags": ["welcome", "html"]})
@@ -72,6 +82,8 @@ class Scene:
     """Is `Workload.keys` after the load and after each run: requests add nothing to what was loaded."""
     done: Count | None = None
     """Grows by one with each request. For a GET, the hits of INFO count instead."""
+    expires: bool = False
+    """A run ends when all keys with a TTL are deleted."""
     settings: Settings = field(default_factory=dict)
     """Of respraft."""
 
@@ -82,27 +94,39 @@ def workloads(many_keys: int = MANY_KEYS) -> list[Workload]:
     def row(command: str, scene: str, words: Sequence[str], detail: str, cost: int = 1) -> Workload:
         return Workload(command, 50, 1, words=tuple(words), detail=detail, cost=cost, scene=scene)
 
-    lock = ("SET", f"lock:{_RANDOM}", _VALUE, "NX", "PX", _TTL_MS)
+    def locks(scene: str, ttl_ms: str, detail: str) -> Workload:
+        words = ("SET", f"lock:{_RANDOM}", _VALUE, "NX", "PX", ttl_ms)
+        return replace(row("SET NX PX", scene, words, detail), keys=_LOCK_NAMES)
+
+    hset = ("HSET", f"key:{_RANDOM}", "field0", _VALUE)
     limiter = ("EVALSHA", _sha(LIMITER), "1", f"key:{_RANDOM}", "100", _TTL_MS)
     job = ("EVALSHA", _sha(JOB), str(len(_JOB_KEYS)), *_JOB_KEYS, _JOB_DATA)
-    among = f"among {many_keys:,} keys"
+    many = Workload("GET", 50, 1, keys=many_keys, detail=f"among {many_keys:,} keys", scene="many keys")
     return [
-        Workload("SET NX PX", 50, 1, keys=_LOCK_NAMES, words=lock, scene="locks"),
-        row("HSET", "hashes", ("HSET", f"key:{_RANDOM}", "field0", _VALUE), f"among {KEYS:,} hashes"),
-        row("LPUSH", "list", ("LPUSH", "list", _VALUE), "to one growing list"),
-        row("ZADD", "zset", ("ZADD", "zset", _RANDOM, f"member:{_RANDOM}"), f"among {KEYS:,} members"),
         Workload("GET", 50, 1, scene="strings"),
-        row("Lua rate limiter", "limiter", limiter, "(3 calls)", cost=2),
-        row("Lua job", "job", job, "(9 calls and cjson)", cost=4),
-        Workload("GET", 50, 1, keys=many_keys, detail=among, scene="many keys"),
-        Workload("SET", 50, 1, keys=many_keys, detail=among, scene="many keys"),
-        Workload("SET", 50, 16, keys=many_keys, detail=among, scene="many keys"),
-        Workload("SET", 10, 1, value_bytes=100_000, keys=500, cost=10, scene="large values"),
-        Workload("SET", 1, 1, cost=2, scene="strings"),
+        Workload("SET", 50, 1, scene="strings"),
+        Workload("GET", 50, 16, scene="strings"),
+        Workload("SET", 50, 16, seconds=8, scene="strings"),
         Workload("GET", 1, 1, scene="strings"),
-        Workload("GET", 1, 1, detail="with the lease", scene="lease"),
-        Workload(BULLMQ, 50, 1, cost=10, scene="bullmq"),
-        Workload(IDLE, 0, 0, cost=20_000, scene="idle"),
+        Workload("SET", 1, 1, cost=2, once=True, scene="strings"),
+        Workload("GET", 1, 1, detail="with the lease", once=True, scene="lease"),
+        locks("short locks", "2000", "with a TTL of 2 s"),
+        replace(locks("locks", _TTL_MS, ""), extra=True),
+        row("HSET", "hashes", hset, f"among {KEYS:,} hashes"),
+        replace(row("HSET", "expiry", hset, WITHOUT_EXPIRY), seconds=3),
+        replace(row("HSET", "expiry", hset, WITH_EXPIRY), seconds=3, expiring=EXPIRING),
+        row("ZADD", "zset", ("ZADD", "zset", _RANDOM, f"member:{_RANDOM}"), f"among {KEYS:,} members"),
+        replace(row("LPUSH", "list", ("LPUSH", "list", _VALUE), "to one growing list"), extra=True),
+        replace(row("Lua rate limiter", "limiter", limiter, "(3 calls)", cost=2), once=True),
+        replace(row("Lua job", "job", job, "(9 calls and cjson)", cost=4), extra=True),
+        many,
+        replace(many, command="SET", extra=True),
+        replace(many, command="SET", pipeline=16),
+        Workload(
+            "SET", 10, 1, value_bytes=100_000, keys=500, cost=10, seconds=4, once=True, scene="large values"
+        ),
+        Workload(BULLMQ, 50, 1, cost=10, once=True, scene="bullmq"),
+        Workload(IDLE, 0, 0, cost=20_000, seconds=3, once=True, scene="idle"),
     ]
 
 
@@ -123,20 +147,55 @@ def load(endpoint: Endpoint, workload: Workload) -> None:
 def measure_checked(
     peer: Peer, others: Sequence[Peer], workload: Workload, run: int, volume: Volume
 ) -> Measurement:
-    """Measure one run, and check its effect if it has a scene. Raises LoadFailed or RedisError."""
-    if not workload.scene:
+    """Measure one run on a settled peer, and check its effect if it has a scene.
+
+    Raises LoadFailed or RedisError.
+    """
+    peer.settle()
+    if not workload.scene or peer.protocol != "redis":
         return measure(peer, others, workload, run, volume)
-    done = _hits if workload.command == "GET" else _SCENES[workload.scene].done
+    scene = _SCENES[workload.scene]
+    done = _hits if workload.command == "GET" else scene.done
     endpoint = peer.endpoint()
     with _client(endpoint) as client:
+        if workload.expiring:
+            _let_locks_expire(peer, workload.expiring, volume.seconds(workload, peer) or workload.run_s)
         before = done(client) if done else 0
-        measurement = measure(peer, others, workload, run, volume)
+        measurement = measure(
+            peer, others, workload, run, volume, finish=lambda: scene.expires and wait_for_expiry(client)
+        )
         if done and (count := done(client) - before) < DONE_SHARE * measurement.requests:
             raise LoadFailed(f"only {count:,} of {measurement.requests:,} requests had their effect")
         _check_size(client, workload)
     if peer.endpoint() != endpoint:
         print(f"{workload.title} on {peer.name}: the leader changed during the run", file=sys.stderr)
     return measurement
+
+
+def wait_for_expiry(client: redis.Redis) -> None:
+    """Wait until the server has deleted all keys with a TTL."""
+    eventually(
+        lambda: not client.info("keyspace").get("db0", {}).get("expires"), QUIET_TIMEOUT_S, what="expiry"
+    )
+
+
+def _let_locks_expire(peer: Peer, per_second: int, seconds: float) -> None:
+    """Write and flush locks that expire evenly over so many seconds. Return when the first one does."""
+    locks = round(per_second * seconds)
+    first_s = time.time() + 1 + locks * _LOCK_WRITE_S
+    deadlines_ms = [round(1000 * (first_s + number / per_second)) for number in range(locks)]
+    names = random.sample(range(_LOCK_NAMES), locks)
+    write_commands(
+        peer.endpoint().port,
+        (
+            ("SET", f"lock:{name:012}", _VALUE, "PXAT", ms)
+            for name, ms in zip(names, deadlines_ms, strict=True)
+        ),
+    )
+    peer.settle()
+    if (early_s := first_s - time.time()) < 0:
+        print(f"{peer.name}: the locks began to expire {-early_s:.1f} s before the run", file=sys.stderr)
+    time.sleep(max(0.0, early_s))
 
 
 def _check_size(client: redis.Redis, workload: Workload) -> None:
@@ -172,6 +231,11 @@ def _hits(client: redis.Redis) -> int:
     return int(client.info("stats")["keyspace_hits"])
 
 
+def _granted_locks(client: redis.Redis) -> int:
+    info = client.info()
+    return int(info.get("db0", {}).get("keys", 0) + info["expired_keys"])
+
+
 def _limited_requests(client: redis.Redis) -> int:
     """Return the sum of the rate limiter's counters."""
     batches = ([b"key:%012d" % (first + each) for each in range(_BATCH)] for first in range(0, KEYS, _BATCH))
@@ -182,7 +246,9 @@ _STRINGS: Final = Scene(_write_strings, size=redis.Redis.dbsize)
 
 _SCENES: Final = {
     "": Scene(),
-    "locks": Scene(done=redis.Redis.dbsize),
+    "locks": Scene(done=_granted_locks),
+    "short locks": Scene(done=_granted_locks, expires=True),
+    "expiry": Scene(_write_hashes, size=redis.Redis.dbsize, expires=True),
     "hashes": Scene(_write_hashes, size=redis.Redis.dbsize),
     "list": Scene(done=lambda client: client.llen("list")),
     "zset": Scene(_write_members, size=lambda client: client.zcard("zset")),

@@ -1,28 +1,38 @@
 """How long commands over large backlogs take, next to Redis: `python -m benchmarks.backlog`.
 
-Runs each row once for each size, on three nodes and on one redis-server, and compares the replies. The time
-is what the client waits. Meanwhile a second process sends GET every 10 ms, and notes its longest wait.
+Runs each row for each size, on three nodes and on one redis-server in turn, and compares the replies. The
+time is what the client waits. Meanwhile a second process sends GET every 10 ms, and notes its longest wait.
+
+An error, or no reply within `--cap` seconds, is the result of that row. The server is then replaced.
 """
 
 import argparse
 import multiprocessing
+import shutil
+import socket
+import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from multiprocessing.sharedctypes import Synchronized
 from pathlib import Path
 from typing import Any, Final
 
+import hiredis
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from benchmarks.machine import end_servers_on_sigterm
-from benchmarks.peers import LOOPBACK, Peer, RedisServer, RespraftCluster
-from benchmarks.table import markdown
+from benchmarks import results
+from benchmarks.load import FAILURES, write_commands
+from benchmarks.machine import end_servers_on_sigterm, stopped
+from benchmarks.peers import LOOPBACK, Peer, RedisServer, RespraftCluster, installation
+from benchmarks.table import EARLIER, MEASURE, OURS, markdown, with_range
+from respraft.cli.bench import LoadFailed
+from tests.integration.eventually import eventually
 
 SIZES: Final = (100_000, 1_000_000)
 AT_ONCE: Final = 2000
@@ -131,7 +141,33 @@ ROWS: Final = (
     Row("DEL half", "keys", lambda n: ["DEL", *_jobs(range(n // 2))], spoils=True),
     Row("delete_pattern few", "keys", "DELETE_PATTERN job:*9999"),
     Row("delete_pattern all", "keys", "DELETE_PATTERN job:*", spoils=True),
+    Row("transaction of DELs", "keys", lambda n: ["MULTI_DEL", n], spoils=True),
+    Row("keys expire together", "keys", lambda n: ["EXPIRE_TOGETHER", n], spoils=True),
 )
+
+PUBLISHED: Final = {
+    "COPY zset": (100_000, 3),
+    "ZREMRANGEBYSCORE half": (100_000, 3),
+    "script LPOP DEL": (100_000, 3),
+    "keys expire together": (200_000, 1),
+    "transaction of DELs": (500_000, 1),
+    "ZUNIONSTORE": (1_000_000, 1),
+}
+"""The rows of docs/performance.md, each with its size and its runs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """One run of one row on one server."""
+
+    row: str
+    size: int
+    peer: str
+    seconds: float
+    """Until the reply, or the failure."""
+    get_s: float = 0.0
+    """The longest GET of the other client."""
+    error: str = ""
 
 
 def filling(name: str, size: int) -> Iterator[Line]:
@@ -144,40 +180,66 @@ def filling(name: str, size: int) -> Iterator[Line]:
 class Server:
     """A server under test, with the data that it has."""
 
-    def __init__(self, port: int) -> None:
-        self.port = port
-        self._client = _connect(port)
+    def __init__(self, peer: Peer, directory: Path, cap_s: float, *, defaults: bool) -> None:
+        """Unless it keeps its `defaults`, it lets a command run for TIMEOUT_S."""
+        self.peer = peer
+        self._directory, self._cap_s, self._defaults = directory, cap_s, defaults
         self._ready: set[tuple[str, int]] = set()
 
-    def measure(self, row: Row, size: int) -> tuple[float, float, object]:
-        """Return the seconds of a row, those of the longest GET, and what is compared of its reply."""
-        client, command = self._client, row.command(size)
-        for name in row.needs.split():
-            if (name, size) not in self._ready:
-                for line in filling(name, size):
-                    client.execute_command(*line)
-                self._ready.add((name, size))
-        if command[-1] == "DUMPED":
-            command[-1] = client.dump(row.needs)
-        with _bystander(self.port) as longest_get:
-            seconds, reply = (
-                _delete_pattern(client, command[1])
-                if command[0] == "DELETE_PATTERN"
-                else _time(client, command)
-            )
-        client.unlink("new")
+    def restart(self) -> None:
+        """Begin with new processes and no data."""
+        self.peer.stop()
+        shutil.rmtree(self._directory, ignore_errors=True)
+        self.peer.start(self._directory)
+        self._ready.clear()
+        with _connect(self.peer.endpoint().port) as client:
+            if self.peer.name == MEASURE:
+                client.config_set("busy-reply-threshold", TIMEOUT_S * 1000)
+            elif not self._defaults:
+                client.config_set("long-command-timeout", TIMEOUT_S * 1000)
+
+    def measure(self, row: Row, size: int) -> tuple[Timing, object]:
+        """Return the timing of a row, and what is compared of its reply."""
+        began_s = time.perf_counter()
+        try:
+            command = self._prepare(row, size)
+            port = self.peer.endpoint().port
+            with _connect(port, self._cap_s) as client, _bystander(port) as longest_get:
+                began_s = time.perf_counter()
+                several = _SEVERAL_COMMANDS.get(command[0])
+                seconds, reply = several(client, command[1]) if several else _time(client, command)
+            with _connect(port) as client:
+                client.unlink("new")
+            self.peer.settle()
+        except FAILURES as error:
+            seconds = time.perf_counter() - began_s
+            self.restart()  # It may still be at work.
+            return Timing(
+                row.name, size, self.peer.name, seconds, error=f"{type(error).__name__}: {error}"[:300]
+            ), None
         if row.spoils:
             self._ready -= {(name, size) for name in row.needs.split()}
-        return seconds, longest_get.value, None if command[0] == "DUMP" else _summary(reply)
+        timing = Timing(row.name, size, self.peer.name, seconds, longest_get.value)
+        return timing, None if command[0] == "DUMP" else _summary(reply)
 
-    def clear(self) -> None:
-        """Delete all data."""
-        self._client.flushall()
-        self._ready.clear()
+    def _prepare(self, row: Row, size: int) -> Line:
+        """Make the data of a row, and return its command."""
+        command = row.command(size)
+        self.peer.settle()
+        with _connect(self.peer.endpoint().port) as client:
+            for name in row.needs.split():
+                if (name, size) not in self._ready:
+                    for line in filling(name, size):
+                        client.execute_command(*line)
+                    self._ready.add((name, size))
+            if command[-1] == "DUMPED":
+                command[-1] = client.dump(row.needs)
+        self.peer.settle()
+        return command
 
 
-def _connect(port: int) -> redis.Redis:
-    return redis.Redis(LOOPBACK, port, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0))
+def _connect(port: int, timeout_s: float = TIMEOUT_S) -> redis.Redis:
+    return redis.Redis(LOOPBACK, port, protocol=2, socket_timeout=timeout_s, retry=Retry(NoBackoff(), 0))
 
 
 def _time(client: redis.Redis, command: Line) -> tuple[float, object]:
@@ -201,6 +263,54 @@ def _delete_pattern(client: redis.Redis, pattern: str) -> tuple[float, object]:
         transaction.delete(key)
     deleted = sum(transaction.execute())
     return time.perf_counter() - began_s, deleted
+
+
+def _delete_in_transaction(client: redis.Redis, keys: int) -> tuple[float, object]:
+    """Send MULTI, a DEL for each key and EXEC at once, and then read all replies, as redis-py does."""
+    commands = [("MULTI",), *(("DEL", key) for key in _jobs(range(keys))), ("EXEC",)]
+    packed, reader = b"".join(map(hiredis.pack_command, commands)), hiredis.Reader()
+    options = client.get_connection_kwargs()
+    with socket.create_connection((LOOPBACK, options["port"]), options["socket_timeout"]) as connection:
+        began_s = time.perf_counter()
+        connection.sendall(packed)
+        for _ in commands:
+            while (reply := reader.gets()) is False:
+                if not (data := connection.recv(1 << 16)):
+                    raise LoadFailed("the server closed the connection")
+                reader.feed(data)
+            if isinstance(reply, hiredis.ReplyError):
+                raise LoadFailed(str(reply))
+        return time.perf_counter() - began_s, sum(reply)
+
+
+def _expire_together(client: redis.Redis, keys: int) -> tuple[float, object]:
+    """Give the keys one deadline. The time counts from then until the server has deleted them all."""
+
+    def expire_at(deadline_s: float) -> None:
+        commands = (("PEXPIREAT", key, round(deadline_s * 1000)) for key in _jobs(range(keys)))
+        write_commands(client.get_connection_kwargs()["port"], commands)
+
+    def expired() -> int:
+        return int(client.info("stats")["expired_keys"])
+
+    before, began_s = expired(), time.time()
+    expire_at(began_s + 3600)  # Shows how long it takes to set the deadline.
+    deadline_s = time.time() + 1.5 * (time.time() - began_s) + 1
+    expire_at(deadline_s)
+    if (early_s := deadline_s - time.time()) < 0:
+        raise LoadFailed("the deadline passed before all keys had it. Repeat the row on a quieter host")
+    time.sleep(early_s)
+    eventually(
+        lambda: expired() - before >= keys, client.get_connection_kwargs()["socket_timeout"], what="expiry"
+    )
+    return time.time() - deadline_s, expired() - before
+
+
+_SEVERAL_COMMANDS: Final[dict[str, Callable[[redis.Redis, Any], tuple[float, object]]]] = {
+    "DELETE_PATTERN": _delete_pattern,
+    "MULTI_DEL": _delete_in_transaction,
+    "EXPIRE_TOGETHER": _expire_together,
+}
 
 
 def _summary(reply: object) -> object:
@@ -230,65 +340,118 @@ def _bystander(port: int) -> Iterator["Synchronized[float]"]:
     try:
         began.wait(TIMEOUT_S)
         yield longest
-    finally:
         ends.set()
+        process.join()
+    finally:
+        process.kill()  # After a failure, its GET may wait for long.
         process.join()
     assert process.exitcode == 0, "a GET of the other client has failed"
 
 
-def _cells(row: Row, size: int, ours: Server, theirs: Server) -> list[str]:
-    """Measure a row on both servers."""
-    redis_s, _, expected = theirs.measure(row, size)
-    seconds, get_s, reply = ours.measure(row, size)
-    assert reply == expected, f"{row.name} replies {reply!r}, and {expected!r} in Redis"
-    return [f"{seconds:.3f}", f"{redis_s:.3f}", f"{seconds / redis_s:.1f}", f"{get_s * 1000:.0f}"]
+def _take_turns(servers: Sequence[Server], row: Row, size: int) -> list[Timing]:
+    """Measure a row once on each server, while the others are stopped. The first reply is the right one."""
+    timings, replies = [], []
+    for server in servers:
+        with stopped(pid for other in servers if other is not server for pid in other.peer.pids()):
+            timing, reply = server.measure(row, size)
+        if not timing.error:
+            replies.append(reply)
+            if reply != replies[0]:
+                timing = replace(timing, error=f"it replies {reply!r}, and Redis {replies[0]!r}")
+        print(f"{row.name} {size:,} {timing.peer}: {timing.seconds:.3f} s {timing.error}", file=sys.stderr)
+        timings.append(timing)
+    return timings
 
 
-def main() -> int:
-    """Measure what the command line asks for, and print a table."""
+def table(timings: Sequence[Timing]) -> str:
+    """Return the medians and ranges as Markdown."""
+    runs: dict[tuple[str, int], dict[str, list[Timing]]] = {}
+    order = [row.name for row in ROWS]
+    for one in sorted(timings, key=lambda one: (order.index(one.row), one.size)):
+        runs.setdefault((one.row, one.size), {}).setdefault(one.peer, []).append(one)
+    earlier = any(one.peer == EARLIER for one in timings)
+    rows = [["command", "elements", "Redis s", "respraft s", "ratio", "longest GET ms"]]
+    rows[0] += [f"{EARLIER} s", "ratio", "longest GET ms"] if earlier else []
+    for (name, size), by_peer in runs.items():
+        theirs = by_peer.get(MEASURE, [])
+        rows.append([name, f"{size:,}", _cells(theirs, theirs)[0], *_cells(by_peer.get(OURS, []), theirs)])
+        rows[-1] += _cells(by_peer.get(EARLIER, []), theirs) if earlier else []
+    return markdown(rows)
+
+
+def _cells(runs: Sequence[Timing], theirs: Sequence[Timing]) -> list[str]:
+    """Return the time of a server, its ratio to that of Redis, and its longest GET."""
+    if failed := [one for one in runs if one.error]:
+        return [f"failed after {failed[0].seconds:.0f}", "-", "-"]
+    if not runs:
+        return ["-"] * 3
+    seconds, redis_s = [one.seconds for one in runs], [one.seconds for one in theirs if not one.error]
+    ratio = f"{statistics.median(seconds) / statistics.median(redis_s):.1f}" if redis_s else "-"
+    return [with_range(seconds, ".3f"), ratio, f"{max(one.get_s for one in runs) * 1000:.0f}"]
+
+
+def _plan(options: argparse.Namespace) -> dict[int, list[Row]]:
+    """Return the runs for each size."""
+    plan: dict[int, list[Row]] = {}
+    for row in ROWS:
+        chosen = any(part in row.name for part in options.only) and not any(
+            part in row.name for part in options.skip
+        )
+        if chosen and (row.name in PUBLISHED or not options.published):
+            sizes, runs = (
+                ([PUBLISHED[row.name][0]], PUBLISHED[row.name][1]) if options.published else (SIZES, 1)
+            )
+            for size in options.sizes or sizes:
+                plan.setdefault(size, []).extend([row] * (options.runs or runs))
+    return dict(sorted(plan.items()))
+
+
+def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.backlog", description=__doc__)
-    parser.add_argument("--sizes", type=int, nargs="+", default=SIZES, help="elements of each collection")
+    parser.add_argument(
+        "--published", action="store_true", help="the rows of the docs, with the default timeout"
+    )
+    parser.add_argument("--sizes", type=int, nargs="+", help="elements of each collection")
+    parser.add_argument("--runs", type=int, help="of each row")
     parser.add_argument("--only", nargs="+", default=[""], help="rows whose names contain one of these")
     parser.add_argument("--skip", nargs="+", default=[], help="no rows whose names contain one of these")
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--cap", type=float, default=TIMEOUT_S, help="seconds after which a row has failed")
+    parser.add_argument(
+        "--against", type=installation, help="also measure the respraft that is installed there"
+    )
+    parser.add_argument("--json", type=Path, help="replace these rows in this file")
     parser.add_argument("--dir", type=Path, help="disk for the servers' files (default: the temporary one)")
-    options = parser.parse_args()
-    rows = [
-        row
-        for row in ROWS
-        if any(part in row.name for part in options.only)
-        and not any(part in row.name for part in options.skip)
-    ]
+    return parser.parse_args()
+
+
+def main() -> int:
+    """Measure what the command line asks for, and print a table. Return 1 if a row has failed on respraft."""
+    options = _parse()
     end_servers_on_sigterm()
-    table = [["command", "elements", "respraft s", "Redis s", "ratio", "longest GET ms"]]
-    failed = False
+    peers: list[Peer] = [RedisServer(), RespraftCluster(options.nodes)]
+    peers += [RespraftCluster(options.nodes, options.against)] if options.against else []
+    kept = [Timing(**one) for one in results.load(options.json).get("long", [])] if options.json else []
+    timings: list[Timing] = []
     with (
         tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-backlog-") as home,
         ExitStack() as stack,
     ):
-        peers: list[Peer] = [RespraftCluster(options.nodes), RedisServer()]
+        servers = [
+            Server(peer, Path(home, peer.name), options.cap, defaults=options.published) for peer in peers
+        ]
         for peer in peers:
             stack.callback(peer.stop)
-            peer.start(Path(home) / peer.name)
-        ours, theirs = [Server(peer.endpoint().port) for peer in peers]
-        _connect(ours.port).config_set("long-command-timeout", TIMEOUT_S * 1000)
-        _connect(theirs.port).config_set("busy-reply-threshold", TIMEOUT_S * 1000)
-        for size in options.sizes:
+        for size, rows in _plan(options).items():
+            for server in servers:
+                server.restart()
             for row in rows:
-                try:
-                    cells = _cells(row, size, ours, theirs)
-                except redis.ResponseError as error:
-                    print(f"{row.name}: {str(error)[-200:]}", file=sys.stderr)
-                    cells, failed = ["failed", "-", "-", "-"], True
-                    ours.clear()
-                    theirs.clear()
-                table.append([row.name, f"{size:,}", *cells])
-                print(*table[-1], sep="  ", file=sys.stderr)
-            ours.clear()
-            theirs.clear()
-    order = [row.name for row in rows]
-    print(markdown([table[0], *sorted(table[1:], key=lambda cells: order.index(cells[0]))]))
-    return int(failed)
+                timings += _take_turns(servers, row, size)
+                measured = {(one.row, one.size, one.peer) for one in timings}
+                kept = [one for one in kept if (one.row, one.size, one.peer) not in measured]
+                results.store(options.json, long=[asdict(one) for one in (*kept, *timings)])
+    print(table(timings))
+    return int(any(one.error and one.peer != EARLIER for one in timings))
 
 
 if __name__ == "__main__":

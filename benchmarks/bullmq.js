@@ -1,4 +1,5 @@
-// A load generator of real BullMQ jobs: `node bullmq.js HOST PORT CLIENTS JOBS` prints one JSON line.
+// A load generator of real BullMQ jobs: `node bullmq.js HOST PORT CLIENTS JOBS SECONDS` prints one JSON line.
+// It stops after JOBS, or after SECONDS unless that is 0.
 //
 // Each client adds a job, waits until the worker has completed it, and adds the next. That is a latency. The
 // clients share one Queue, and the one Worker has their number as its concurrency. Any error ends the program.
@@ -8,7 +9,7 @@ const { Queue, Worker } = require("bullmq");
 const SILENCE_MS = 60_000;
 
 const [host, ...numbers] = process.argv.slice(2);
-const [port, clients, jobs] = numbers.map(Number);
+const [port, clients, jobs, secondsMax] = numbers.map(Number);
 const connection = { host, port };
 
 function fail(error) {
@@ -32,7 +33,7 @@ async function main() {
   const latencies = [];
   let added = 0;
   async function client() {
-    while (added < jobs) {
+    while (added < jobs && performance.now() < end) {
       const number = added++;
       const completed = new Promise((resolve) => waiting.set(number, resolve));
       const sent = performance.now();
@@ -42,12 +43,14 @@ async function main() {
     }
   }
   const start = performance.now();
+  const end = secondsMax ? start + secondsMax * 1000 : Infinity;
   await Promise.all(Array.from({ length: clients }, client));
   const seconds = (performance.now() - start) / 1000;
 
   latencies.sort((one, other) => one - other);
-  const percentile = (share) => latencies[Math.ceil(share * jobs) - 1];
-  console.log(JSON.stringify({ rps: jobs / seconds, p50_ms: percentile(0.5), p99_ms: percentile(0.99) }));
+  const percentile = (share) => latencies[Math.ceil(share * added) - 1];
+  const figures = { rps: added / seconds, p50_ms: percentile(0.5), p99_ms: percentile(0.99) };
+  console.log(JSON.stringify({ requests: added, ...figures }));
   await Promise.all([worker.close(), queue.close()]);
   clearTimeout(silence);
 }

@@ -11,7 +11,6 @@ import argparse
 import itertools
 import signal
 import socket
-import statistics
 import sys
 import tempfile
 import threading
@@ -20,7 +19,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from benchmarks import results
 from benchmarks.machine import end_servers_on_sigterm
+from benchmarks.table import markdown, with_range
 from respraft.config import READ_MODES
 from tests.integration.cluster import Cluster
 from tests.integration.eventually import eventually
@@ -138,17 +139,10 @@ def _agreed(cluster: Cluster) -> bool:
     return len(views) == 1 and None not in next(iter(views))
 
 
-def table(results: dict[str, list[float]]) -> str:
+def table(pauses_ms: dict[str, list[float]]) -> str:
     """Return the figures as Markdown."""
-    lines = ["| leader gets | rounds | median ms | p99 ms | worst ms |", "| - | -: | -: | -: | -: |"]
-    for name, waits in results.items():
-        if waits:
-            ordered = sorted(waits)
-            p99 = ordered[min(len(ordered) - 1, int(0.99 * len(ordered)))]
-            lines.append(
-                f"| {name} | {len(waits)} | {statistics.median(waits):.0f} | {p99:.0f} | {ordered[-1]:.0f} |"
-            )
-    return "\n".join(lines)
+    rows = [[name, str(len(waits)), with_range(waits, ",.0f")] for name, waits in pauses_ms.items() if waits]
+    return markdown([["leader gets", "rounds", "pause ms"], *rows])
 
 
 def main() -> int:
@@ -157,9 +151,10 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="per fault")
     parser.add_argument("--fault", choices=list(FAULTS), action="append", help="only this one")
     parser.add_argument("--read-mode", choices=READ_MODES, default=READ_MODES[0])
+    parser.add_argument("--json", type=Path, help="also write the pauses to this file")
     end_servers_on_sigterm()
     options = parser.parse_args()
-    results: dict[str, list[float]] = {}
+    pauses_ms: dict[str, list[float]] = {}
     failed = False
     settings = {"raft": {"read_mode": options.read_mode}}
     with (
@@ -168,7 +163,7 @@ def main() -> int:
     ):
         cluster.start()
         for name in options.fault or FAULTS:
-            waits = results.setdefault(name, [])
+            waits = pauses_ms.setdefault(name, [])
             for number in range(options.rounds):
                 print(f"\r{name}: round {number + 1} of {options.rounds}", end="", file=sys.stderr)
                 try:
@@ -178,7 +173,8 @@ def main() -> int:
                     print(f"\n{name}: {error}", file=sys.stderr)
                     break
             print(file=sys.stderr)
-    print(table(results))
+    results.store(options.json, failover=pauses_ms)
+    print(table(pauses_ms))
     return int(failed)
 
 

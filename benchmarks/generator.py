@@ -48,6 +48,7 @@ def options_parser(description: str | None) -> argparse.ArgumentParser:
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--pipeline", type=int, default=1)
     parser.add_argument("--requests", type=int, default=100_000)
+    parser.add_argument("--seconds", type=float, default=0.0, help="stop after so long")
     parser.add_argument("--value-bytes", type=int, default=VALUE_BYTES)
     parser.add_argument("--keys", type=int, default=KEYS)
     return parser
@@ -55,10 +56,11 @@ def options_parser(description: str | None) -> argparse.ArgumentParser:
 
 def generate(options: argparse.Namespace, connect: MakeConnection) -> None:
     """Send the load over `options.clients` connections and print the figures as one JSON line."""
-    print(json.dumps(uvloop.run(_generate(options, connect)).as_dict()))
+    requests, seen = uvloop.run(_generate(options, connect))
+    print(json.dumps({"requests": requests, **seen.as_dict()}))
 
 
-async def _generate(options: argparse.Namespace, connect: MakeConnection) -> Figures:
+async def _generate(options: argparse.Namespace, connect: MakeConnection) -> tuple[int, Figures]:
     loop = asyncio.get_running_loop()
     run = Run(options.requests, loop.create_future())
     connections = []
@@ -70,5 +72,7 @@ async def _generate(options: argparse.Namespace, connect: MakeConnection) -> Fig
     start = time.perf_counter()
     for connection in connections:
         connection.begin()
+    if options.seconds:
+        loop.call_later(options.seconds, setattr, run, "remaining", 0)
     await run.finished
-    return figures(run.latencies_s, run.completed, time.perf_counter() - start)
+    return run.completed, figures(run.latencies_s, run.completed, time.perf_counter() - start)

@@ -17,7 +17,9 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from benchmarks.machine import end_servers_on_sigterm, family, family_cpu_seconds, stopped, wait_until_quiet
+from benchmarks import results
+from benchmarks.machine import end_servers_on_sigterm, family_cpu_seconds, stopped, wait_until_quiet
+from benchmarks.table import markdown, with_range
 from respraft import version
 from respraft.keyspace.shard_map import SLOTS
 from respraft.keyspace.slots import Slots, slot_of
@@ -34,6 +36,9 @@ VALUE: Final = b"v" * 100
 SETTINGS: Final = {"node": {"memory_bytes": 2 << 30}}
 
 UNSHARDED: Final = 0
+
+Runs = dict[str, tuple[list[float], list[float]]]
+"""By cluster: the rate of each run, and the CPU time of a command in microseconds."""
 
 
 class Subject:
@@ -128,15 +133,15 @@ def compare(
     options: argparse.Namespace,
     *,
     flushes: bool,
-) -> None:
-    """Print the medians of interleaved runs, and their ratios to the first subject in the same round."""
+) -> Runs:
+    """Measure the subjects in turn."""
     rates: dict[int, list[float]] = {groups: [] for groups in subjects}
     cpu_us: dict[int, list[float]] = {groups: [] for groups in subjects}
     for run in range(options.runs + 1):  # The first one warms up.
         for groups, subject in subjects.items():
             commands = load(subject, options.requests, run)
             idle = [pid for other in subjects.values() if other is not subject for pid in other.nodes]
-            with stopped([each for pid in idle for each in family(pid)]):
+            with stopped(idle):
                 before_s = family_cpu_seconds(subject.nodes)
                 took_s = subject.send(commands)
                 if flushes:
@@ -146,15 +151,21 @@ def compare(
             if run:
                 rates[groups].append(options.requests / took_s)
                 cpu_us[groups].append(1e6 * used_s / options.requests)
-    for groups in subjects:
-        cells = [f"{groups} groups" if groups else "unsharded"]
-        for figures, form in ((rates, "{:,.0f} /s"), (cpu_us, "{:.1f} us")):
-            ratios = [
-                own / first for own, first in zip(figures[groups], next(iter(figures.values())), strict=True)
+    return {str(groups or "unsharded"): (rates[groups], cpu_us[groups]) for groups in subjects}
+
+
+def table(runs: Runs) -> str:
+    """Return the medians, and their ratios to the first cluster in the same round, as Markdown."""
+    rows = [["groups", "rps", "ratio", "CPU us", "ratio"]]
+    for name, both in runs.items():
+        rows.append([name])
+        for own, first, form in zip(both, next(iter(runs.values())), (",.0f", ".1f"), strict=True):
+            ratios = [one / other for one, other in zip(own, first, strict=True)]
+            rows[-1] += [
+                format(statistics.median(own), form),
+                "1" if own is first else with_range(ratios, ".2f"),
             ]
-            spread = f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-            cells += [form.format(statistics.median(figures[groups])), spread]
-        print("  ".join(cell.rjust(12) for cell in cells), flush=True)
+    return markdown(rows)
 
 
 def main() -> None:
@@ -162,6 +173,8 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--requests", type=int, default=320_000, help="of one run, for all groups together")
     parser.add_argument("--groups", type=int, nargs="*", default=[2, 4, 16], help="to compare with one group")
+    parser.add_argument("--hset-only", action="store_true", help="leave out SET of new keys")
+    parser.add_argument("--json", type=Path, help="also write the runs of HSET to this file")
     options = parser.parse_args()
     end_servers_on_sigterm()
     print(f"respraft {version.VERSION} ({version.kind()}), {len(os.sched_getaffinity(0))} cores")
@@ -170,9 +183,14 @@ def main() -> None:
         for subject in subjects.values():
             subject.send(hsets(subject, HASHES, 0))
         print("HSET of existing hashes: rate, and processor time of a command")
-        compare(subjects, hsets, options, flushes=False)
-        print("SET of new keys, with the flush of the state")
-        compare({n: subjects[n] for n in (UNSHARDED, 1)}, new_strings, options, flushes=True)
+        runs = compare(subjects, hsets, options, flushes=False)
+        results.store(options.json, groups=runs)
+        print(table(runs), flush=True)
+        if not options.hset_only:
+            print("SET of new keys, with the flush of the state")
+            print(
+                table(compare({n: subjects[n] for n in (UNSHARDED, 1)}, new_strings, options, flushes=True))
+            )
 
 
 if __name__ == "__main__":

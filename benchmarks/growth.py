@@ -1,17 +1,19 @@
-"""Does a node stay fast and within its memory as data grows? `python -m benchmarks.growth within|beyond`.
+"""Does a node stay fast and within its memory as data grows? `python -m benchmarks.growth QUESTION`.
 
 `within`: a million keys, then ten million, with a `node.memory_bytes` that has room for them. The CPU time
 of a command may grow by half.
 
 `beyond`: ten times more data than `node.memory_bytes`. At half of the top rate, p99 must stay below 50 ms.
 
-In both, the peak memory of each node with its workers must stay within the setting, also while the keys are
+`written`: the same data, loaded in the order of its names, which is random to the store. A node may write 7
+bytes to its log and its state for each byte of keys and values. That is a count, so it needs no idle host.
+
+In all, the peak memory of each node with its workers must stay within the setting, also while the keys are
 loaded. The exit code is 1 if an aim is missed. The page cache of the host is not limited. So reads wait for
 the disk only if the files outgrow it, or with `beyond --cold`, which removes them from it before each run.
 """
 
 import argparse
-import json
 import os
 import statistics
 import sys
@@ -24,11 +26,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from benchmarks import applications
+from benchmarks import applications, results
 from benchmarks.container import Meter
-from benchmarks.load import Volume, key_of, run_generator, write_numbered
-from benchmarks.machine import end_servers_on_sigterm, wait_until_quiet
-from benchmarks.peers import RespraftCluster
+from benchmarks.load import Sent, Volume, key_of, run_generator, write_numbered
+from benchmarks.machine import end_servers_on_sigterm, written_bytes
+from benchmarks.peers import RespraftCluster, installation
 from benchmarks.table import markdown
 from benchmarks.workload import VALUE_BYTES, Workload
 from respraft.cli.bench import Figures, LoadFailed
@@ -39,6 +41,7 @@ from tests.integration.cluster import PATIENT, STEADY, merged
 
 GROWTH_MAX: Final = 1.5
 P99_MS_MAX: Final = 50.0
+WRITTEN_MAX: Final = 7.0
 KEY_BYTES: Final = 16
 
 WORKLOADS: Final = tuple(
@@ -91,7 +94,7 @@ def within(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> 
 
 def beyond(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> list[Aim]:
     """Print the top rate of GET and SET, and their latency at half of it."""
-    keys = int(options.times * options.memory_mib * MIB) // (KEY_BYTES + options.value_bytes)
+    keys = _keys_beyond(options)
     # Against the store's order, each flush lies below the earlier ones, so compactions rewrite little.
     order = sorted(range(keys), key=lambda number: placed(key_of(number)), reverse=True)
     _load(peer, order, options.value_bytes, keys)
@@ -110,6 +113,23 @@ def beyond(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> 
     return aims
 
 
+def written(peer: RespraftCluster, meter: Meter, options: argparse.Namespace) -> list[Aim]:
+    """Count what a node writes until the data is flushed, and compactions have ended."""
+    keys, before = _keys_beyond(options), written_bytes(peer.pids())
+    _load(peer, range(keys), options.value_bytes, keys)
+    each = (written_bytes(peer.pids()) - before) / options.nodes / keys / (KEY_BYTES + options.value_bytes)
+    if options.json:
+        results.store(options.json, written=results.load(options.json).get("written", {}) | {peer.name: each})
+    return [
+        Aim("bytes written for each byte", each, WRITTEN_MAX),
+        Aim(f"peak MiB of a node, loading {keys:,} keys", meter.take() / MIB, options.memory_mib),
+    ]
+
+
+def _keys_beyond(options: argparse.Namespace) -> int:
+    return int(options.times * options.memory_mib * MIB // (KEY_BYTES + options.value_bytes))
+
+
 def _load(peer: RespraftCluster, numbers: Sequence[int], value_bytes: int, keys: int) -> None:
     """Write the keys of these numbers. Afterwards there must be so many `keys`."""
     began_s = time.monotonic()
@@ -117,14 +137,13 @@ def _load(peer: RespraftCluster, numbers: Sequence[int], value_bytes: int, keys:
     with peer.cluster.client(peer.cluster.leader()) as client:
         if (found := client.dbsize()) != keys:
             raise LoadFailed(f"{keys:,} keys were written, but the cluster has {found:,}")
-    wait_until_quiet(peer.pids())
+    peer.settle()
     print(f"{len(numbers):,} keys loaded in {time.monotonic() - began_s:.0f} s", file=sys.stderr, flush=True)
 
 
 def _cpu_us(peer: RespraftCluster, workload: Workload, options: argparse.Namespace) -> float:
     volume = Volume(options.requests)
     runs = [applications.measure_checked(peer, [], workload, run, volume) for run in range(options.runs)]
-    wait_until_quiet(peer.pids())
     return statistics.median(one.cpu_us for one in runs)
 
 
@@ -137,7 +156,7 @@ def _paced(
         *(f"--command={workload.command}", f"--clients={workload.clients}", f"--keys={workload.keys}"),
         *(f"--value-bytes={workload.value_bytes}", f"--requests={max(1, round(requests))}", f"--rate={rate}"),
     )
-    return Figures(**json.loads(run_generator("paced", peer.endpoint(), *options)))
+    return Sent.parse(run_generator("paced", peer.endpoint(), *options)).figures
 
 
 def _leave_page_cache(peer: RespraftCluster) -> None:
@@ -151,7 +170,7 @@ def _leave_page_cache(peer: RespraftCluster) -> None:
 def _running(options: argparse.Namespace) -> Iterator[tuple[RespraftCluster, Meter]]:
     """A cluster with the memory setting. A stall does not cost it the leader, but shows in the latency."""
     settings = merged(PATIENT, STEADY, {"node": {"memory_bytes": options.memory_mib * MIB}})
-    peer = RespraftCluster(options.nodes, settings=settings)
+    peer = RespraftCluster(options.nodes, options.installed, settings)
     with tempfile.TemporaryDirectory(dir=options.dir, prefix="respraft-growth-") as home:
         try:
             peer.start(Path(home) / "cluster")
@@ -170,22 +189,30 @@ def _running(options: argparse.Namespace) -> Iterator[tuple[RespraftCluster, Met
 
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.growth", description=__doc__)
-    questions = parser.add_subparsers(required=True, metavar="within|beyond")
+    questions = parser.add_subparsers(required=True, metavar="within|beyond|written")
     fitting = questions.add_parser("within", help="more and more keys that fit into the memory")
     fitting.add_argument("--keys", type=int, nargs="+", default=[1_000_000, 10_000_000])
     fitting.add_argument("--runs", type=int, default=3, help="per figure; the median counts (default 3)")
     fitting.add_argument("--requests", type=int, default=50_000, help="per run at P=1; four times at P=16")
     larger = questions.add_parser("beyond", help="more data than memory")
-    larger.add_argument("--times", type=float, default=10, help="size of the data, in memory settings")
-    larger.add_argument("--value-bytes", type=int, default=1000)
     larger.add_argument("--cold", action="store_true", help="begin each run with no data in the page cache")
     larger.add_argument("--seconds", type=float, default=10, help="of each run (default 10)")
-    for each, question, memory_mib in ((fitting, within, 6144), (larger, beyond, 256)):
+    writing = questions.add_parser("written", help="bytes written for each byte of that data")
+    writing.add_argument("--json", type=Path, help="also write the figure to this file")
+    for each in (larger, writing):
+        each.add_argument("--times", type=float, default=10, help="size of the data, in memory settings")
+        each.add_argument("--value-bytes", type=int, default=1000)
+    for each, question, memory_mib in (
+        (fitting, within, 6144),
+        (larger, beyond, 256),
+        (writing, written, 256),
+    ):
         each.set_defaults(question=question)
         each.add_argument(
             "--memory-mib", type=int, default=memory_mib, help=f"of a node (default {memory_mib})"
         )
         each.add_argument("--nodes", type=int, default=3)
+        each.add_argument("--installed", type=installation, help="measure the respraft there instead")
         each.add_argument("--dir", type=Path, help="disk for the servers' files (default: the temporary one)")
     return parser.parse_args()
 

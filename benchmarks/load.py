@@ -6,6 +6,7 @@ no figure.
 """
 
 import json
+import math
 import os
 import random
 import resource
@@ -14,18 +15,19 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, Final
 
 import hiredis
 import redis
 
+from benchmarks import redis_benchmark
 from benchmarks.machine import family_cpu_seconds
-from benchmarks.peers import Peer
+from benchmarks.peers import Peer, RespraftCluster
 from benchmarks.workload import (
     BULLMQ,
     COMMANDS,
@@ -42,6 +44,9 @@ from tests.compat.applications import node_packages
 from tests.integration.cluster import REPOSITORY
 from tests.integration.ports import LOOPBACK
 
+FAILURES: Final = (LoadFailed, redis.RedisError, OSError, AssertionError)
+"""What fails a row. A cluster raises the last one if a node is dead, or a wait is in vain."""
+
 _FILL_KEYS: Final = 2000
 """Commands in a pipeline of a fill."""
 _FILL_BYTES: Final = 1 << 20
@@ -49,15 +54,27 @@ _FILL_BYTES: Final = 1 << 20
 _POOL_BYTES: Final = 1 << 20
 _FILL_TIMEOUT_S: Final = 60.0
 
-_LAST_WORDS: Final = 1000
-"""Characters of a failed generator's output that are worth showing."""
+OTHERS_S: Final = 5.0
+"""A run on Redis or etcd lasts at most so long. They have no flush to wait for."""
+_FIRST_ROUNDS: Final = 20
+"""Pipelines of each client in the first process of a timed redis-benchmark."""
+_ENDLESS: Final = 1 << 50
 
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """How many requests a run sends, so that it takes seconds and not minutes on any peer."""
+    """How much a run sends: for the time of its workload, unless a field says otherwise."""
 
-    requests: int  # At P=1, to what speaks Redis.
+    requests: int = 0  # At P=1, to what speaks Redis.
+    seconds_max: float = math.inf
+
+    def seconds(self, workload: Workload, peer: Peer) -> float:
+        """Return the time of one run; 0 if it has a number of requests instead."""
+        if self.requests:
+            return 0.0
+        return min(
+            workload.run_s, self.seconds_max, math.inf if isinstance(peer, RespraftCluster) else OTHERS_S
+        )
 
     def of(self, workload: Workload, protocol: str) -> int:
         """Return the requests of one run: more where they are cheaper."""
@@ -77,30 +94,56 @@ class Volume:
         return max(requests, 2 * workload.clients * workload.pipeline)
 
 
-def measure(peer: Peer, others: Sequence[Peer], workload: Workload, run: int, volume: Volume) -> Measurement:
-    """Run `workload` once on `peer`, while `others` idle."""
-    requests = volume.of(workload, peer.protocol)
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """What the generators of a run report."""
+
+    requests: int
+    figures: Figures
+    worst_second: float = 0.0
+
+    @classmethod
+    def parse(cls, line: str) -> "Sent":
+        """Read what one of our own generators printed."""
+        fields = json.loads(line)
+        return cls(fields.pop("requests"), Figures(**fields))
+
+
+def measure(
+    peer: Peer,
+    others: Sequence[Peer],
+    workload: Workload,
+    run: int,
+    volume: Volume,
+    *,
+    finish: Callable[[], object] = lambda: None,
+) -> Measurement:
+    """Run `workload` once on `peer`, while `others` idle. The CPU time counts until `finish` returns."""
+    seconds = volume.seconds(workload, peer)
+    requests = _ENDLESS if seconds else volume.of(workload, peer.protocol)
     pids = peer.pids()
     idle_pids = [pid for other in others for pid in other.pids()]
     endpoints = peer.endpoints(workload)
     start = time.perf_counter()
     idle_before, own_before = family_cpu_seconds(idle_pids), _children_seconds()
     before = family_cpu_seconds(pids)
-    figures = _send(peer.protocol, endpoints, workload, requests)
+    sent = _send(peer.protocol, endpoints, workload, requests, seconds)
+    elapsed = time.perf_counter() - start
+    finish()
     after = family_cpu_seconds(pids)
     idle_after, own_after = family_cpu_seconds(idle_pids), _children_seconds()
-    elapsed = time.perf_counter() - start
     if peer.pids() != pids:
         raise LoadFailed("a server process has ended")
     return Measurement(
         workload=workload.title,
         peer=peer.name,
         run=run,
-        requests=requests,
-        figures=figures,
-        cpu_us=(after - before) / requests * 1e6,
+        requests=sent.requests,
+        figures=sent.figures,
+        cpu_us=(after - before) / sent.requests * 1e6,
         generator_share=(own_after - own_before) / elapsed,
         idle_share=(idle_after - idle_before) / elapsed,
+        worst_second=sent.worst_second,
     )
 
 
@@ -142,18 +185,8 @@ def write_numbered(port: int, numbers: Sequence[int], value_bytes: int, *, field
     """
     pool = random.Random(7).randbytes(_POOL_BYTES + value_bytes)
     at_once = max(1, min(_FILL_KEYS, _FILL_BYTES // max(1, value_bytes)))
-    with (
-        socket.create_connection((LOOPBACK, port), _FILL_TIMEOUT_S) as connection,
-        connection.makefile("rb") as replies,
-    ):
-        unanswered = 0
-        for first in range(0, len(numbers), at_once):
-            part = numbers[first : first + at_once]
-            requests = _fill_requests(pool, part, value_bytes, fields)  # While the server works.
-            _expect_success(replies, unanswered)
-            connection.sendall(requests)
-            unanswered = len(part)
-        _expect_success(replies, unanswered)
+    parts = (numbers[first : first + at_once] for first in range(0, len(numbers), at_once))
+    _write(port, ((_fill_requests(pool, part, value_bytes, fields), len(part)) for part in parts))
 
 
 def _fill_requests(pool: bytes, numbers: Sequence[int], value_bytes: int, fields: int) -> bytes:
@@ -163,6 +196,26 @@ def _fill_requests(pool: bytes, numbers: Sequence[int], value_bytes: int, fields
         return b"".join([hiredis.pack_command((b"SET", *row)) for row in rows])
     hashes = [(key, *chain(*_fields_of(value, fields).items())) for key, value in rows]
     return b"".join([hiredis.pack_command((b"HSET", *each)) for each in hashes])
+
+
+def write_commands(port: int, commands: Iterable[Sequence[bytes | str | int]]) -> None:
+    """Send commands in pipelines. Each must be answered with a status or a number."""
+    packed = map(hiredis.pack_command, map(tuple, commands))
+    _write(port, ((b"".join(part), len(part)) for part in iter(lambda: list(islice(packed, _FILL_KEYS)), [])))
+
+
+def _write(port: int, pipelines: Iterable[tuple[bytes, int]]) -> None:
+    """Send pipelines of so many commands. The next one is made while the server works."""
+    with (
+        socket.create_connection((LOOPBACK, port), _FILL_TIMEOUT_S) as connection,
+        connection.makefile("rb") as replies,
+    ):
+        unanswered = 0
+        for requests, count in pipelines:
+            _expect_success(replies, unanswered)
+            connection.sendall(requests)
+            unanswered = count
+        _expect_success(replies, unanswered)
 
 
 def _expect_success(replies: BinaryIO, count: int) -> None:
@@ -183,60 +236,62 @@ def _slice(pool: bytes, key: int, value_bytes: int) -> bytes:
     return pool[start : start + value_bytes]
 
 
-def parse_redis_benchmark(output: str) -> Figures:
-    """Read what `redis-benchmark --csv` printed for one test.
-
-    Raises:
-        LoadFailed: It is not a header and one row: the server answered with errors, say.
-    """
-    try:
-        # The first field is the command, and its quotes and commas are not escaped.
-        names, line = output.replace('"', "").splitlines()
-        row = dict(zip(names.split(","), line.rsplit(",", names.count(",")), strict=True))
-        return Figures(float(row["rps"]), float(row["p50_latency_ms"]), float(row["p99_latency_ms"]))
-    except (ValueError, KeyError) as error:
-        raise LoadFailed(f"redis-benchmark printed:\n{output}") from error
-
-
-def _send(protocol: str, endpoints: Sequence[Endpoint], workload: Workload, requests: int) -> Figures:
+def _send(
+    protocol: str, endpoints: Sequence[Endpoint], workload: Workload, requests: int, seconds: float
+) -> Sent:
     if workload.command == IDLE:
-        time.sleep(requests)
-        return Figures(rps=0.0, p50_ms=0.0, p99_ms=0.0)
+        whole_s = math.ceil(seconds) or requests
+        time.sleep(whole_s)
+        return Sent(whole_s, Figures(rps=0.0, p50_ms=0.0, p99_ms=0.0))
     if workload.command == BULLMQ:
-        return _bullmq(endpoints[0], workload, requests)
+        return _bullmq(endpoints[0], workload, requests, seconds)
     if protocol == "redis" and not workload.whole:
-        return _redis_benchmarks(endpoints, workload, requests)
+        return _redis_benchmarks(endpoints, workload, requests, seconds)
     [endpoint] = endpoints
     module = "pipeline" if protocol == "redis" else "etcd"
     options = (
         *("--command", workload.command, "--clients", str(workload.clients)),
-        *("--pipeline", str(workload.pipeline), "--requests", str(requests)),
+        *("--pipeline", str(workload.pipeline), "--requests", str(requests), "--seconds", str(seconds)),
         *("--value-bytes", str(workload.value_bytes), "--keys", str(workload.keys)),
     )
-    return Figures(**json.loads(run_generator(module, endpoint, *options)))
+    return Sent.parse(run_generator(module, endpoint, *options))
 
 
-def _bullmq(endpoint: Endpoint, workload: Workload, jobs: int) -> Figures:
+def _bullmq(endpoint: Endpoint, workload: Workload, jobs: int, seconds: float) -> Sent:
     program = Path(__file__).with_name("bullmq.js")
-    command = ("node", *map(str, (program, endpoint.host, endpoint.port, workload.clients, jobs)))
-    return Figures(**json.loads(_output(command, {**os.environ, "NODE_PATH": node_packages.install()})))
+    command = ("node", *map(str, (program, endpoint.host, endpoint.port, workload.clients, jobs, seconds)))
+    return Sent.parse(_output(command, {**os.environ, "NODE_PATH": node_packages.install()}))
 
 
-def _redis_benchmarks(endpoints: Sequence[Endpoint], workload: Workload, requests: int) -> Figures:
+def _redis_benchmarks(
+    endpoints: Sequence[Endpoint], workload: Workload, requests: int, seconds: float
+) -> Sent:
     """Run one redis-benchmark per endpoint, side by side, each with its part of clients and requests."""
-    commands = []
-    for place, endpoint in enumerate(endpoints):
+
+    def send(place: int, endpoint: Endpoint) -> redis_benchmark.Report:
         clients = workload.clients // len(endpoints) + (place < workload.clients % len(endpoints))
-        commands.append(
-            (
-                *("redis-benchmark", "-h", endpoint.host, "-p", str(endpoint.port), "--csv"),
-                *("-c", str(clients), "-P", str(workload.pipeline)),
-                *("-n", str(requests * clients // workload.clients), "-r", str(workload.keys)),
-                *_test(workload),
-            )
+        arguments = (
+            *("-h", endpoint.host, "-p", str(endpoint.port)),
+            *("-c", str(clients), "-P", str(workload.pipeline), "-r", str(workload.keys)),
+            *_test(workload),
         )
-    with ThreadPoolExecutor(len(commands)) as threads:
-        return together([parse_redis_benchmark(output) for output in threads.map(_output, commands)])
+        first = (
+            _FIRST_ROUNDS * clients * workload.pipeline if seconds else requests * clients // workload.clients
+        )
+        return redis_benchmark.send(arguments, first, seconds)
+
+    with ThreadPoolExecutor(len(endpoints)) as threads:
+        reports = list(threads.map(send, range(len(endpoints)), endpoints))
+    return Sent(
+        sum(report.requests for report in reports),
+        together([report.figures for report in reports]),
+        worst_second([sum(rates) for rates in zip(*(report.rates for report in reports), strict=False)]),
+    )
+
+
+def worst_second(rates: Sequence[float]) -> float:
+    """Return the lowest rate as a share of the median, which is the rate between flushes; 0 without one."""
+    return min(rates) / median if rates and (median := statistics.median(rates)) else 0.0
 
 
 def _test(workload: Workload) -> list[str]:
@@ -268,7 +323,7 @@ def _output(command: Sequence[str], environment: Mapping[str, str] | None = None
         command, cwd=REPOSITORY, env=environment, capture_output=True, text=True, check=False
     )
     if done.returncode != 0:
-        said = (done.stderr + done.stdout)[-_LAST_WORDS:]
+        said = (done.stderr + done.stdout)[-redis_benchmark.LAST_WORDS :]
         raise LoadFailed(f"{' '.join(command)}: exit code {done.returncode}\n{said}")
     return done.stdout
 

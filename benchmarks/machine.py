@@ -15,9 +15,6 @@ from typing import Final, NoReturn
 
 from respraft import version
 
-SETTLE_S: Final = 1.5
-"""After a pause a cluster may elect a leader anew; that is not what is measured."""
-
 QUIET_CORES: Final = 0.25
 """Servers that take less have no work left in the background."""
 QUIET_WINDOW_S: Final = 0.3
@@ -74,15 +71,18 @@ def end_servers_on_sigterm() -> None:
 @contextmanager
 def stopped(pids: Iterable[int]) -> Iterator[None]:
     """Stop other servers for a while: even idle ones take a part of a machine of two cores."""
-    pids = list(pids)
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
+    members = [member for pid in pids for member in family(pid)]
     try:
-        time.sleep(SETTLE_S)
+        _signal(members, signal.SIGSTOP)
         yield
     finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
+        _signal(members, signal.SIGCONT)
+
+
+def _signal(pids: Iterable[int], number: int) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError):  # A worker has ended.
+            os.kill(pid, number)
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:
@@ -112,6 +112,12 @@ def family_cpu_seconds(pids: Iterable[int]) -> float:
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
             seconds += cpu_seconds([pid]) + (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
     return seconds
+
+
+def written_bytes(pids: Iterable[int]) -> int:
+    """Return how many bytes these processes have written to files so far, in whole pages."""
+    files = [Path(f"/proc/{pid}/io").read_text() for pid in pids]
+    return sum(int(text.partition("\nwrite_bytes:")[2].split()[0]) for text in files)
 
 
 def wait_until_quiet(pids: Iterable[int]) -> None:

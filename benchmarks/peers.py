@@ -4,6 +4,7 @@ All keep what they acknowledge: redis-server syncs its append-only file before e
 sync their logs on a majority of three nodes. Only processes started here are ended, by their pid.
 """
 
+import argparse
 import json
 import os
 import re
@@ -19,6 +20,7 @@ from typing import Any, Final, Protocol
 import redis
 
 import respraft
+from benchmarks.machine import QUIET_TIMEOUT_S, wait_until_quiet
 from benchmarks.table import EARLIER
 from benchmarks.workload import Endpoint, Workload
 from respraft import version as build
@@ -46,8 +48,9 @@ class Peer(Protocol):
 
     def takes(self, workload: Workload) -> bool:
         """Whether the workload means something on this peer."""
-        known = self.protocol == "redis" or (workload.command in ("SET", "GET") and not workload.scene)
-        return known and not workload.follower and not workload.spread
+        plain = workload.command in ("SET", "GET") and workload.scene in ("", "strings")
+        ours_only = workload.follower or workload.spread or workload.scene == "expiry"
+        return (self.protocol == "redis" or plain) and not ours_only
 
     def start(self, directory: Path) -> None:
         """Start all processes, with their files under `directory`, and wait until they serve."""
@@ -64,6 +67,10 @@ class Peer(Protocol):
     def pids(self) -> list[int]:
         """Return the server processes, whose CPU time is the peer's."""
         ...
+
+    def settle(self) -> None:
+        """Wait until earlier writes have left no work behind."""
+        wait_until_quiet(self.pids())
 
     def stop(self) -> None:
         """End what `start` started. May be called at any time, also twice."""
@@ -127,6 +134,20 @@ class RespraftCluster(Peer):
     def pids(self) -> list[int]:
         cluster = self.cluster
         return [cluster.pid(node_id) for node_id, node in cluster.nodes.items() if node.alive]
+
+    def settle(self) -> None:
+        """Flush the state of each node first. An idle node would do that seconds later, in the next run."""
+        cluster = self.cluster
+        committed = cluster.status(cluster.leader())["commit_index"]
+        eventually(
+            lambda: all(cluster.status(each)["applied_index"] >= committed for each in cluster.living()),
+            QUIET_TIMEOUT_S,
+            what="all nodes up to date",
+        )
+        for node_id in cluster.living():
+            with cluster.client(node_id) as client:
+                client.execute_command("RAFT.SNAPSHOT", "NOW")
+        super().settle()
 
     def stop(self) -> None:
         if self._cluster is not None:
@@ -244,6 +265,13 @@ class EtcdCluster(Peer):
             if all(other.get("leader") == report["header"]["member_id"] for other in reports.values()):
                 return port
         return None
+
+
+def installation(text: str) -> Path:
+    """Read the argument of `--against`."""
+    if not Path(text, "respraft", "__main__.py").exists():
+        raise argparse.ArgumentTypeError(f"there is no package respraft in {text}")
+    return Path(text).resolve()
 
 
 def newest_redis() -> str:

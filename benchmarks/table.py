@@ -2,7 +2,7 @@
 
 import statistics
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from benchmarks.workload import IDLE, Measurement
@@ -24,6 +24,9 @@ class Cell:
     p50_ms: float
     p99_ms: float
     cpu_us: float
+    worst_second: float = 0.0
+    rps_range: Sequence[float] = field(default=(), compare=False)
+    """The slowest and the fastest run, if there are several."""
 
 
 Medians = dict[tuple[str, str], Cell]
@@ -41,19 +44,33 @@ def medians(measurements: Iterable[Measurement]) -> Medians:
             p50_ms=statistics.median(one.figures.p50_ms for one in group),
             p99_ms=statistics.median(one.figures.p99_ms for one in group),
             cpu_us=statistics.median(one.cpu_us for one in group),
+            worst_second=statistics.median(one.worst_second for one in group),
+            rps_range=(min(rates), max(rates))
+            if len(rates := [one.figures.rps for one in group]) > 1
+            else (),
         )
         for key, group in groups.items()
     }
 
 
+def _spread(cell: Cell) -> str:
+    """Return how far the slowest and the fastest run are from the median."""
+    if not cell.rps_range or not cell.rps:
+        return _NOTHING
+    slowest, fastest = (100 * abs(rps / cell.rps - 1) for rps in cell.rps_range)
+    return f"-{slowest:.0f} +{fastest:.0f} %"
+
+
 COLUMNS: Final[dict[str, Callable[[Cell], str]]] = {
     "rps": lambda cell: f"{cell.rps:,.0f}",
+    "spread": _spread,
+    "worst s": lambda cell: f"{cell.worst_second:.2f}" if cell.worst_second else _NOTHING,
     "p50 ms": lambda cell: f"{cell.p50_ms:.2f}",
     "p99 ms": lambda cell: f"{cell.p99_ms:.2f}",
     "CPU us": lambda cell: f"{cell.cpu_us:.1f}",
 }
 """What a peer may have a column for, and how its figure is written."""
-BRIEF: Final = ("rps", "CPU us")
+BRIEF: Final = ("rps", "spread", "CPU us")
 
 
 def render(cells: Medians, columns: Sequence[str] = tuple(COLUMNS)) -> str:
@@ -89,6 +106,12 @@ def _figure(workload: str, cell: Cell | None, column: str) -> str:
 
 def _ratio(ours: Cell | None, rival: Cell | None) -> str:
     return f"{ours.rps / rival.rps:.2f}" if ours and rival and rival.rps else _NOTHING
+
+
+def with_range(figures: Sequence[float], form: str) -> str:
+    """Return the median in a format, and the range if there are several figures."""
+    median = format(statistics.median(figures), form)
+    return f"{median} ({min(figures):{form}} to {max(figures):{form}})" if len(figures) > 1 else median
 
 
 def markdown(rows: Sequence[Sequence[str]]) -> str:

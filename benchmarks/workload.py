@@ -4,10 +4,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from respraft.cli.bench import Figures
+from respraft.node.housekeeping import UNFLUSHED_S_MAX
 
 VALUE_BYTES: Final = 100
 KEYS: Final = 100_000
 """Keys are drawn from this many at random; reads run after all of them were written."""
+
+SUSTAINED_S: Final = UNFLUSHED_S_MAX + 3
+"""A run of writes: a busy node begins a flush of its state within that time, and ends it."""
+READ_S: Final = 3.0
 
 IDLE: Final = "idle"
 """In place of a command: nobody sends anything. A request is one second, and only its CPU time counts."""
@@ -47,9 +52,21 @@ class Workload:
     detail: str = ""
     """The end of the title."""
     cost: int = 1
-    """A run has so many times fewer requests, because each takes longer."""
+    """A run of `--requests` has so many times fewer, because each takes longer."""
+    seconds: float = 0.0
+    """Of a run, if not READ_S or SUSTAINED_S. Fast writes cause a flush sooner, by their bytes."""
+    once: bool = False
+    """It has one run, unless `--runs` is given."""
+    extra: bool = False
+    """It runs only with `--applications` or `--only`."""
+    expiring: int = 0
+    """So many earlier locks expire in each second of a run."""
     scene: str = ""
     """The name of its data and settings in `applications.py`. Each scene gets new servers."""
+
+    @property
+    def run_s(self) -> float:
+        return self.seconds or (READ_S if self.command in READS else SUSTAINED_S)
 
     @property
     def title(self) -> str:
@@ -108,6 +125,7 @@ class Measurement:
     cpu_us: float  # CPU of all the peer's processes, user and system, per request.
     generator_share: float  # CPU of the load generator, in cores. Near 1 it is the generator that bounds.
     idle_share: float  # CPU of all the other peers meanwhile, in cores: what they took away.
+    worst_second: float = 0.0  # Its rate, as a share of that of the median second. 0: not known.
 
 
 STANDARD: Final = (

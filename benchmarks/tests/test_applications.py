@@ -48,12 +48,14 @@ def run(server: RedisServer, workload: Workload) -> Measurement:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "row", [row for row in ROWS if row.command not in (BULLMQ, IDLE)], ids=lambda row: row.title
+    "row",
+    [row for row in ROWS if row.command not in (BULLMQ, IDLE) and not row.expiring],
+    ids=lambda row: row.title,
 )
 @pytest.mark.usefixtures("client")
 @requires_redis
 def test_each_row_has_its_effect(server: RedisServer, row: Workload) -> None:
-    workload = row if row.scene == "locks" else replace(row, keys=20)
+    workload = row if row.scene.endswith("locks") else replace(row, keys=20)
     applications.load(server.endpoint(), workload)
     assert run(server, workload).workload == row.title
 
@@ -119,8 +121,12 @@ def test_titles_are_unique_and_only_the_lease_row_has_the_lease() -> None:
     assert settings == {"GET 1 client P=1 with the lease": {"raft": {"read_mode": "lease"}}}
 
 
-def test_etcd_takes_none_of_the_rows() -> None:
-    assert not any(map(EtcdCluster().takes, ROWS))
+def test_etcd_takes_only_plain_gets_and_sets() -> None:
+    assert {row.title for row in ROWS if EtcdCluster().takes(row)} == {
+        f"{command} {how}"
+        for command in ("GET", "SET")
+        for how in ("50 clients P=1", "50 clients P=16", "1 client P=1")
+    }
 
 
 def test_the_newest_redis_is_chosen_by_its_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,5 +21,5 @@ def test_an_outage_without_an_end_is_an_error() -> None:
 
 def test_the_table_shows_the_outages() -> None:
     assert table({"kill -9": [1.0, 3.0, 200.0], "SIGTERM": []}).splitlines()[2:] == [
-        "| kill -9 | 3 | 3 | 200 | 200 |"
+        "| kill -9     |      3 | 3 (1 to 200) |"
     ]

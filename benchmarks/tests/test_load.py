@@ -1,44 +1,16 @@
-"""Reading what load generators print, and how much they are asked to send."""
+"""What load generators count, and how much they are asked to send."""
 
 import asyncio
 import os
 
 import pytest
 
-from benchmarks.load import Volume, parse_redis_benchmark, together
+from benchmarks.load import OTHERS_S, Volume, together
 from benchmarks.machine import cpu_seconds
-from benchmarks.workload import FULL, STANDARD, VALUE_BYTES, Workload
+from benchmarks.peers import RedisServer, RespraftCluster
+from benchmarks.workload import FULL, READ_S, STANDARD, VALUE_BYTES, Workload
 from respraft.cli.bench import Figures, LoadFailed, Run, figures
-
-HEADER = (
-    '"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms",'
-    '"p99_latency_ms","max_latency_ms"\n'
-)
-
-
-def test_redis_benchmark_gives_throughput_and_two_percentiles() -> None:
-    row = '"SET","28902.12","1.390","0.344","1.383","3.815","6.231","9.799"\n'
-    assert parse_redis_benchmark(HEADER + row) == Figures(28902.12, 1.383, 6.231)
-
-
-def test_quotes_and_commas_in_a_command_do_not_move_the_figures() -> None:
-    row = '"EVALSHA 0 {"a": 1, "b": 2}","28902.12","1.390","0.344","1.383","3.815","6.231","9.799"\n'
-    assert parse_redis_benchmark(HEADER + row) == Figures(28902.12, 1.383, 6.231)
-
-
-@pytest.mark.parametrize(
-    "output",
-    [
-        "",
-        HEADER,
-        "Error from server: CLUSTERDOWN No raft leader\n",
-        HEADER + "Error from server: CLUSTERDOWN No raft leader\n",
-        HEADER + '"SET","not a number","1","1","1","1","1","1"\n',
-    ],
-)
-def test_redis_benchmark_with_an_error_gives_no_figure(output: str) -> None:
-    with pytest.raises(LoadFailed):
-        parse_redis_benchmark(output)
+from respraft.node.housekeeping import UNFLUSHED_S_MAX
 
 
 def test_figures_are_percentiles_in_milliseconds() -> None:
@@ -75,6 +47,15 @@ def test_every_client_gets_work_even_in_a_short_run() -> None:
     volume = Volume(10)
     assert volume.of(Workload("SET", 50, 16), "redis") == 1600
     assert volume.of(Workload("SET", 50, 16), "etcd") == 1600
+
+
+def test_a_run_of_writes_outlasts_the_time_between_flushes_unless_it_is_cut_short() -> None:
+    ours, writes = RespraftCluster(), Workload("SET", 50, 1)
+    assert Volume().seconds(writes, ours) > UNFLUSHED_S_MAX
+    assert Volume().seconds(writes, RedisServer("redis-server")) == OTHERS_S
+    assert Volume().seconds(Workload("GET", 50, 1), ours) == READ_S
+    assert Volume(seconds_max=1).seconds(writes, ours) == 1
+    assert Volume(1000).seconds(writes, ours) == 0
 
 
 def test_cheap_requests_are_sent_in_greater_number() -> None:

@@ -5,6 +5,8 @@ from benchmarks.table import Cell, medians, render
 from benchmarks.workload import IDLE, Measurement
 from respraft.cli.bench import Figures
 
+PLAIN = ("rps", "p50 ms", "p99 ms", "CPU us")
+
 
 def measurement(workload: str, peer: str, run: int, rps: float, cpu_us: float = 10.0) -> Measurement:
     return Measurement(workload, peer, run, 1000, Figures(rps, rps / 1000, rps / 100), cpu_us, 0.5, 0.01)
@@ -13,6 +15,12 @@ def measurement(workload: str, peer: str, run: int, rps: float, cpu_us: float = 
 def test_each_figure_is_the_median_over_the_runs() -> None:
     runs = [measurement("SET", "redis", run, rps) for run, rps in enumerate([300.0, 100.0, 200.0])]
     assert medians(runs) == {("SET", "redis"): Cell(200.0, 0.2, 2.0, 10.0)}
+
+
+def test_the_spread_is_from_the_slowest_to_the_fastest_run_and_one_run_has_none() -> None:
+    runs = [measurement("SET", "redis", run, rps) for run, rps in enumerate([210.0, 150.0, 200.0])]
+    table = render(medians([*runs, measurement("GET", "redis", 0, 1.0)]), ["spread"])
+    assert [line.split("|")[2].strip() for line in table.splitlines()[2:]] == ["-25 +5 %", "-"]
 
 
 def test_peers_stand_side_by_side_with_the_ratio_of_ours_to_each() -> None:
@@ -25,7 +33,7 @@ def test_peers_stand_side_by_side_with_the_ratio_of_ours_to_each() -> None:
             measurement("GET", "redis", 0, 40_000.0, 8.0),
         ]
     )
-    lines = render(cells).splitlines()
+    lines = render(cells, PLAIN).splitlines()
     rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in lines]
     assert rows[0] == [
         *("test", "respraft rps", "p50 ms", "p99 ms", "CPU us", "redis rps", "p50 ms", "p99 ms", "CPU us"),
@@ -39,7 +47,7 @@ def test_peers_stand_side_by_side_with_the_ratio_of_ours_to_each() -> None:
 
 
 def test_without_ours_there_are_no_ratios() -> None:
-    header = render(medians([measurement("SET", "redis", 0, 1.0)])).splitlines()[0]
+    header = render(medians([measurement("SET", "redis", 0, 1.0)]), PLAIN).splitlines()[0]
     assert header.count("|") == 6
 
 
@@ -56,6 +64,6 @@ def test_the_idle_row_has_only_the_share_of_a_core() -> None:
     cells = medians(
         [measurement(IDLE, "respraft", 0, 0.0, 21_000.0), measurement(IDLE, "redis", 0, 0.0, 2000.0)]
     )
-    row = [cell.strip() for cell in render(cells).splitlines()[2].strip("|").split("|")]
+    row = [cell.strip() for cell in render(cells, PLAIN).splitlines()[2].strip("|").split("|")]
     assert row == [IDLE, "-", "-", "-", "2.1 %", "-", "-", "-", "0.2 %", "-"]
     assert compare(cells, cells) == []
