@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final
 
 import redis
@@ -125,7 +126,7 @@ def workloads(many_keys: int = MANY_KEYS) -> list[Workload]:
         Workload(
             "SET", 10, 1, value_bytes=100_000, keys=500, cost=10, seconds=4, once=True, scene="large values"
         ),
-        Workload(BULLMQ, 50, 1, cost=10, once=True, scene="bullmq"),
+        Workload(BULLMQ, 50, 1, cost=10, once=True, extra=True, scene="bullmq"),
         Workload(IDLE, 0, 0, cost=20_000, seconds=3, once=True, scene="idle"),
     ]
 
@@ -159,11 +160,12 @@ def measure_checked(
     endpoint = peer.endpoint()
     with _client(endpoint) as client:
         if workload.expiring:
-            _let_locks_expire(peer, workload.expiring, volume.seconds(workload, peer) or workload.run_s)
+            _let_locks_expire(
+                peer, client, workload.expiring, volume.seconds(workload, peer) or workload.run_s
+            )
         before = done(client) if done else 0
-        measurement = measure(
-            peer, others, workload, run, volume, finish=lambda: scene.expires and wait_for_expiry(client)
-        )
+        finish = partial(_wait_for_expiry, client) if scene.expires else lambda: None
+        measurement = measure(peer, others, workload, run, volume, finish=finish)
         if done and (count := done(client) - before) < DONE_SHARE * measurement.requests:
             raise LoadFailed(f"only {count:,} of {measurement.requests:,} requests had their effect")
         _check_size(client, workload)
@@ -172,30 +174,29 @@ def measure_checked(
     return measurement
 
 
-def wait_for_expiry(client: redis.Redis) -> None:
+def _wait_for_expiry(client: redis.Redis) -> None:
     """Wait until the server has deleted all keys with a TTL."""
     eventually(
         lambda: not client.info("keyspace").get("db0", {}).get("expires"), QUIET_TIMEOUT_S, what="expiry"
     )
 
 
-def _let_locks_expire(peer: Peer, per_second: int, seconds: float) -> None:
+def _let_locks_expire(peer: Peer, client: redis.Redis, per_second: int, seconds: float) -> None:
     """Write and flush locks that expire evenly over so many seconds. Return when the first one does."""
-    locks = round(per_second * seconds)
-    first_s = time.time() + 1 + locks * _LOCK_WRITE_S
-    deadlines_ms = [round(1000 * (first_s + number / per_second)) for number in range(locks)]
-    names = random.sample(range(_LOCK_NAMES), locks)
-    write_commands(
-        peer.endpoint().port,
-        (
-            ("SET", f"lock:{name:012}", _VALUE, "PXAT", ms)
-            for name, ms in zip(names, deadlines_ms, strict=True)
-        ),
-    )
-    peer.settle()
-    if (early_s := first_s - time.time()) < 0:
-        print(f"{peer.name}: the locks began to expire {-early_s:.1f} s before the run", file=sys.stderr)
-    time.sleep(max(0.0, early_s))
+    names = random.sample(range(_LOCK_NAMES), round(per_second * seconds))
+    for patience in (1, 2, 4):
+        first_s = time.time() + patience * (1 + len(names) * _LOCK_WRITE_S)
+        locks = (
+            ("SET", f"lock:{name:012}", _VALUE, "PXAT", round(1000 * (first_s + number / per_second)))
+            for number, name in enumerate(names)
+        )
+        write_commands(peer.endpoint().port, locks)
+        peer.settle()
+        if (early_s := first_s - time.time()) > 0:
+            time.sleep(early_s)
+            return
+        _wait_for_expiry(client)
+    raise LoadFailed("the locks began to expire before the run. Repeat the row on a quieter host")
 
 
 def _check_size(client: redis.Redis, workload: Workload) -> None:

@@ -348,10 +348,10 @@ def _bystander(port: int) -> Iterator["Synchronized[float]"]:
     assert process.exitcode == 0, "a GET of the other client has failed"
 
 
-def _take_turns(servers: Sequence[Server], row: Row, size: int) -> list[Timing]:
+def _take_turns(servers: Sequence[Server], row: Row, size: int, resting: str) -> list[Timing]:
     """Measure a row once on each server, while the others are stopped. The first reply is the right one."""
     timings, replies = [], []
-    for server in servers:
+    for server in [server for server in servers if server.peer.name != resting]:
         with stopped(pid for other in servers if other is not server for pid in other.peer.pids()):
             timing, reply = server.measure(row, size)
         if not timing.error:
@@ -420,6 +420,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument(
         "--against", type=installation, help="also measure the respraft that is installed there"
     )
+    parser.add_argument("--against-once", action="store_true", help="it has only the first run of a row")
     parser.add_argument("--json", type=Path, help="replace these rows in this file")
     parser.add_argument("--dir", type=Path, help="disk for the servers' files (default: the temporary one)")
     return parser.parse_args()
@@ -445,8 +446,9 @@ def main() -> int:
         for size, rows in _plan(options).items():
             for server in servers:
                 server.restart()
-            for row in rows:
-                timings += _take_turns(servers, row, size)
+            for place, row in enumerate(rows):
+                resting = EARLIER if options.against_once and row in rows[:place] else ""
+                timings += _take_turns(servers, row, size, resting)
                 measured = {(one.row, one.size, one.peer) for one in timings}
                 kept = [one for one in kept if (one.row, one.size, one.peer) not in measured]
                 results.store(options.json, long=[asdict(one) for one in (*kept, *timings)])

@@ -12,7 +12,7 @@ KEYS: Final = 100_000
 
 SUSTAINED_S: Final = UNFLUSHED_S_MAX + 3
 """A run of writes: a busy node begins a flush of its state within that time, and ends it."""
-READ_S: Final = 3.0
+READ_S: Final = 2.0
 
 IDLE: Final = "idle"
 """In place of a command: nobody sends anything. A request is one second, and only its CPU time counts."""
