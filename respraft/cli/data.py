@@ -352,7 +352,8 @@ def _export(arguments: argparse.Namespace) -> None:
         exported = _write_rdb(source, file, arguments.scratch, newest, one_group=arguments.one_group)
     tell = warn if arguments.file == STANDARD_STREAM else say
     tell(f"Wrote {plural(exported.keys, 'key')} to {arguments.file}.")
-    tell(f"{exported.server} and later versions load it.")
+    condition = " if they have the module RedisJSON: it has JSON documents" if exported.has_json else ""
+    tell(f"{exported.server} and later versions load it{condition}.")
     if exported.hashes_without_ttls:
         tell(f"Hashes whose fields no longer expire: {exported.hashes_without_ttls}.")
     if exported.indexes:

@@ -19,7 +19,7 @@ from respraft.commands.types.table import TYPES
 from respraft.engine.context import Context
 from respraft.keyspace.indexes import indexes_of
 from respraft.keyspace.keyspace import Keyspace
-from respraft.keyspace.record import DATABASES, HASH, META, STREAM, Record, without_place
+from respraft.keyspace.record import DATABASES, HASH, JSON, META, STREAM, Record, without_place
 from respraft.rdb.file_writer import RdbWriter
 from respraft.rdb.versions import REDIS_7_0, REDIS_7_4, REDIS_8_6, REDIS_8_8, VALKEY_9, is_valkey
 from respraft.replica.applier import META_APPLIED, decode_applied
@@ -49,6 +49,8 @@ class Exported(msgspec.Struct):
     """Hashes whose fields have lost their TTLs."""
     reduced_streams: int = 0
     """Streams that have lost their idempotent ids, or whose released entries got a consumer."""
+    has_json: bool = False
+    """Only a server with the module for JSON loads the file."""
     indexes: int = 0
     """Search indexes, which are left out."""
     libraries_differ: bool = False
@@ -132,6 +134,7 @@ def _survey(ctx: Context, keyspace: Keyspace, newest: int, found: Exported) -> N
             found.version = max(found.version, version)
             found.hashes_without_ttls += loses and record.type == HASH
             found.reduced_streams += loses and record.type == STREAM
+            found.has_json |= record.type == JSON
 
 
 def _records(

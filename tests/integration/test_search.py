@@ -112,7 +112,9 @@ def test_a_backup_has_the_index_and_an_export_the_documents(node, client, tmp_pa
     backup, file = str(tmp_path / "backup"), str(tmp_path / "dump.rdb")
     for args in (["backup", address, backup], ["verify", backup], ["export", backup, file]):
         assert main(args) == 0
-    assert "need FT.CREATE again: 1" in capsys.readouterr().out
+    said = capsys.readouterr().out
+    assert "need FT.CREATE again: 1" in said
+    assert "load it if they have the module RedisJSON" in said
     client.delete("doc:1")
     assert main(["import", file, address]) == 0
     assert ask(client, "FT.SEARCH i @t:{a}") == [1, b"doc:1", [b"$", text]]
