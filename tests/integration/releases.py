@@ -25,12 +25,13 @@ _READS: Final = {
     b"set": "SMEMBERS",
     b"zset": "ZRANGE 0 -1 WITHSCORES",
     b"stream": "XRANGE - +",
+    b"ReJSON-RL": "JSON.GET",
 }
 
 
-def code_of(commit: str, directory: Path) -> Path:
-    """Unpack the code and the example configuration of a commit, or skip the test."""
-    words = ["git", "archive", "--format=zip", commit, "respraft", "conf"]
+def code_of(commit: str, directory: Path, parts: tuple[str, ...] = ("respraft", "conf")) -> Path:
+    """Unpack the code and the example configuration of a commit, or other parts of it. Or skip the test."""
+    words = ["git", "archive", "--format=zip", commit, *parts]
     try:
         zipped = subprocess.run(words, cwd=REPOSITORY, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError) as error:
@@ -57,10 +58,10 @@ def plain_client(cluster: Cluster, node_id: int = 1, database: int = 0) -> redis
     return client
 
 
-def contents(cluster: Cluster, node_id: int = 1) -> dict[str, list[Any]]:
+def contents(cluster: Cluster, node_id: int = 1, databases: int = 16) -> dict[str, list[Any]]:
     """Return type, expire time and value of every key, by database and key."""
     found = {}
-    for database in range(16):
+    for database in range(databases):
         with plain_client(cluster, node_id, database) as client:
             for key in sorted(client.keys()):
                 kind = client.type(key)
