@@ -73,6 +73,15 @@ def test_make_targets_that_documents_name_exist() -> None:
         assert named <= targets, document.name
 
 
+def test_each_guarantee_has_tests_that_exist() -> None:
+    guarantees = _text(PROJECT / "README.md").partition("\n## Guarantees\n")[2].partition("\n## ")[0]
+    section = _text(PROJECT / "docs/testing.md").partition("\n## Before 1.0\n")[2].partition("\n## ")[0]
+    first_column = re.compile(r"^\| (.+?) \|", re.MULTILINE)
+    assert first_column.findall(section) == first_column.findall(guarantees) != []
+    code = "".join(map(_text, PROJECT.glob("tests/*/test_*.py")))
+    assert [name for name in re.findall(r"`(test_\w+)`", section) if f"def {name}(" not in code] == []
+
+
 def test_the_table_in_the_readme_has_every_page() -> None:
     table = _text(PROJECT / "README.md").partition("\n## Documentation\n")[2].partition("\n## ")[0]
     listed = {PROJECT / target for target, _ in _LINK.findall(table)}
