@@ -1,6 +1,6 @@
 """This version opens all that earlier releases have written, and shows every key as they did.
 
-`tests/fixtures/record.py` has run these releases, and made the archives.
+`record.py` and `release.py` in `tests/fixtures/` have run these releases, and made the archives.
 """
 
 import json
@@ -9,16 +9,24 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+import redis
 
 from respraft.config.loader import load
-from tests.fixtures.record import run_library, run_respraft, shown, unpacked
+from tests.fixtures.record import WRITTEN, run_library, run_respraft, shown, unpacked
+from tests.fixtures.release import MOVED_KEY, shown_groups
 from tests.integration.cluster import REPOSITORY, Cluster
+from tests.integration.groups import Sharded
 from tests.integration.releases import COMMITS, FIRST, open_cluster, plain_client
 
 MISREADING: Final = ("0.1.0", "0.2.0")
 """The releases that use a directory of the first release without converting its large strings."""
 
-LATER: Final = [*COMMITS.values(), *[f"{FIRST}-{COMMITS[release]}" for release in MISREADING]]
+VERSIONS: Final = sorted(path.name.removesuffix(".tar.xz") for path in WRITTEN.glob("*.*.*.tar.xz"))
+"""The archives from 0.4.0 on. Earlier ones have the name of their commit."""
+
+RELEASES: Final = [*[commit for release, commit in COMMITS.items() if release not in VERSIONS], *VERSIONS]
+
+LATER: Final = [*RELEASES, *[f"{FIRST}-{COMMITS[release]}" for release in MISREADING]]
 
 
 def assert_shows(cluster: Cluster, path: Path, *, strings_only: bool = False) -> None:
@@ -54,6 +62,33 @@ def test_a_backup_has_every_key(name: str, tmp_path: Path) -> None:
         assert_shows(cluster.start(), archive / "backup.json")
 
 
+@pytest.mark.parametrize("name", VERSIONS)
+def test_the_groups_of_a_sharded_cluster_have_their_slots_and_keys(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path) / "sharded"
+    with Sharded(tmp_path, nodes=1) as groups:
+        for number, group in groups.groups.items():
+            shutil.copytree(archive / f"group-{number}", group.nodes[1].data)
+        assert shown_groups(groups.start()) == json.loads((archive / "data.json").read_text())
+        with groups[1].client(1) as source, pytest.raises(redis.exceptions.MovedError):
+            source.get(MOVED_KEY)
+        with groups[2].client(1) as target:
+            target.set(f"{MOVED_KEY}:new", "")
+            revisions = [target.execute_command("RAFT.REVISION", key) for key in target.scan_iter()]
+            assert target.execute_command("RAFT.REVISION", f"{MOVED_KEY}:new") == max(revisions)
+
+
+@pytest.mark.parametrize("name", VERSIONS)
+def test_a_backup_of_a_sharded_cluster_has_its_slots_and_keys(name: str, tmp_path: Path) -> None:
+    archive = unpacked(name, tmp_path) / "sharded"
+    run_respraft(REPOSITORY, "verify", archive / "backup")
+    with Sharded(tmp_path, nodes=1) as groups:
+        for number, group in groups.groups.items():
+            part, home = archive / "backup" / f"group-{number}.backup", group.nodes[1].directory
+            run_respraft(REPOSITORY, "restore", part, "--config", home / "respraft.toml")
+        run_respraft(REPOSITORY, "shard", "repair", *groups.start().addresses())
+        assert shown_groups(groups) == json.loads((archive / "backup.json").read_text())
+
+
 def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) -> None:
     archive = unpacked(LATER[-1], tmp_path)
     run_respraft(REPOSITORY, "export", archive / "backup", tmp_path / "dump.rdb")
@@ -66,15 +101,17 @@ def test_an_export_has_the_large_strings_of_the_first_release(tmp_path: Path) ->
     assert {key: found.get(key) for key in strings} == strings
 
 
-@pytest.mark.quick
-@pytest.mark.parametrize("name", [FIRST, *LATER])
+@pytest.mark.parametrize(
+    "name",
+    [name if name in VERSIONS else pytest.param(name, marks=pytest.mark.quick) for name in (FIRST, *LATER)],
+)
 def test_a_directory_of_the_library_has_its_state(name: str, tmp_path: Path) -> None:
     archive = unpacked(name, tmp_path)
     assert run_library(REPOSITORY, archive / "library") == json.loads((archive / "library.json").read_text())
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize("name", [FIRST, *COMMITS.values()])
+@pytest.mark.parametrize("name", [FIRST, *RELEASES])
 def test_the_example_configuration_loads(name: str, tmp_path: Path) -> None:
     warnings = load(unpacked(name, tmp_path) / "respraft.toml").warnings
     assert [warning.split()[0] for warning in warnings] == (["server.workers"] if name == FIRST else [])
