@@ -199,8 +199,9 @@ def add(first: Group, server: Server, planned: ShardMap) -> None:
     if describe(server).map is None:
         send(server, "CHECK", planned)
         send(first.server, "ADMIT", planned, outcome=_REPEAT)
-        first = ask_group(first, first.map.cards[FIRST_GROUP])
-        cards = planned.cards | {planned.group: first.map.cards[planned.group]}
+        card = ask_group(first, first.map.cards[FIRST_GROUP]).map.cards[planned.group]
+        # By the clock, its version exceeds that of a group with this number which a restore has abandoned.
+        cards = planned.cards | {planned.group: replace(card, version=max(card.version, time.time_ns()))}
         send(server, "CREATE", replace(planned, cards=cards), outcome=_REPEAT)
     end_s = time.monotonic() + PATIENCE_S
     while time.monotonic() < end_s:

@@ -306,3 +306,24 @@ def test_an_old_group_that_returns_gives_way_also_if_it_was_restored_itself(tmp_
         old = server(groups, 2)
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
         assert not describe(present).is_replaced
+
+
+def test_an_old_group_that_returns_gives_way_to_one_that_was_added_under_its_number(tmp_path):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, second, third = groups.start().addresses()
+        succeeds("shard", "enable", first)
+        succeeds("backup", "--one-group", first, tmp_path / "backup")
+        succeeds("shard", "add", first, second)
+        for slots in ("0", "1", "2-8000"):
+            succeeds("shard", "move", first, "--slots", slots, "--to", 2)
+        groups[2].kill(1)
+        restore(groups[1], tmp_path / "backup")
+        groups[1].start()
+        succeeds("shard", "repair", first)
+        succeeds("shard", "add", first, third)
+        succeeds("shard", "drain", first, 1)
+        old, present = server(groups, 2, 1), server(groups, 3)
+        replies(present, "SET", "v")
+        groups[2].start()
+        eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
+        assert served(groups) == [[b"v"]] * len(KEYS)
