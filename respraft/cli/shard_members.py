@@ -174,6 +174,7 @@ def half_added(seed: Group, server: Server) -> int:
 
 def planned_with(groups: dict[int, Group], server: Server) -> ShardMap:
     """Return the map with which the empty cluster at `server` becomes a group without slots."""
+    refuse_replaced(groups.values())
     about, maps = describe(server), [group.map for group in groups.values()]
     cards = newest_cards(maps)
     known = next((card for card in cards.values() if card.origin == about.card.origin), None)

@@ -203,6 +203,8 @@ def test_a_repair_needs_a_group_that_was_added_after_the_backup(tmp_path):
         groups[1].start()
         refused = in_process("shard", "repair", first)
         assert (refused.returncode, "group 2 runs" in refused.stderr) == (2, True)
+        refused = in_process("shard", "add", first, second)
+        assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
         succeeds("shard", "repair", first, second)
         assert served(groups) == [[b"v"]] * len(KEYS)
 
