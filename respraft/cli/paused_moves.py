@@ -1,11 +1,11 @@
-"""Keeps the slots of a sharded cluster in their groups during a backup, an export or an import.
+"""Keeps the slots of a sharded cluster in their groups during a backup, an export, an import or a removal.
 
 The pause is a lease, so it also ends if the tool is killed. It may lapse, or another tool may end it. So
 `Pause.confirm` compares the epochs, which rise with each move.
 """
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from threading import Event, Thread
 from typing import Final, NamedTuple
@@ -48,14 +48,21 @@ def paused_moves(server: Server) -> Iterator[Pause]:
             raise ServerRefused(f"{error}. In a sharded cluster, the user needs +raft.shard") from error
         raise
     refuse_replaced([seed])
+    with paused(all_groups(seed).values()):
+        yield Pause(_settled(seed))
+
+
+@contextmanager
+def paused(groups: Iterable[Group]) -> Iterator[None]:
+    """Let these groups begin no move. Raises Failed and ServerFailed."""
     ended, threads = Event(), []
     try:
-        for group in all_groups(seed).values():
+        for group in groups:
             refuse_replaced([group])
             _pause(group, LEASE_MS)
             threads.append(Thread(target=_renew, args=(group, ended), name="respraft-pause", daemon=True))
             threads[-1].start()
-        yield Pause(_settled(seed))
+        yield
     finally:
         ended.set()
         for thread in threads:

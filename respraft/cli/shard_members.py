@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from respraft.cli.output import Failed, plural
+from respraft.cli.paused_moves import paused
 from respraft.cli.shard_groups import (
     PATIENCE_S,
     POLL_S,
@@ -250,14 +251,14 @@ def check_unneeded(maps: Sequence[ShardMap], number: int) -> None:
 
 def remove(groups: Sequence[Group], number: int) -> None:
     """Tell the groups of `removable`. One may have to learn first who has the slots now."""
-    for group in groups:
-        end_s = time.monotonic() + PATIENCE_S
-        while (
-            ask_group(group, group.map.cards[group.map.group]).map.ranges_of(number)
-            and time.monotonic() < end_s
-        ):
-            time.sleep(POLL_S)
-        send(group.server, "LEAVE", number, outcome=_REPEAT)
+    # A group that is not told first still takes slots, if it runs.
+    with paused([] if groups[0].map.group == number else groups):
+        check_unneeded([ask_group(group, group.about.card).map for group in groups], number)
+        for group in groups:
+            end_s = time.monotonic() + PATIENCE_S
+            while ask_group(group, group.about.card).map.ranges_of(number) and time.monotonic() < end_s:
+                time.sleep(POLL_S)
+            send(group.server, "LEAVE", number, outcome=_REPEAT)
 
 
 def settled_groups(servers: Sequence[Server], *, cancels: bool) -> list[Group]:

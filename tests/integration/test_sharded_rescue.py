@@ -4,6 +4,7 @@ from contextlib import closing, suppress
 
 import pytest
 
+from respraft.cli import shard_members
 from respraft.cli.shard_groups import describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.keyspace.slots import slot_of
@@ -221,6 +222,8 @@ def test_no_group_is_removed_on_the_word_of_a_restored_one(tmp_path):
         refused = in_process("shard", "remove", first, 2)
         assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
         groups[2].start()
+        # A repair must be repeated if a card changes meanwhile.
+        eventually(lambda: (about := describe(server(groups, 2))).map.cards[2].term == about.card.term)
         succeeds("shard", "repair", first, second)
         assert served(groups) == [[b"v"]] * len(KEYS)
 
@@ -329,3 +332,26 @@ def test_an_old_group_that_returns_gives_way_to_one_that_was_added_under_its_num
         groups[2].start()
         eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
         assert served(groups) == [[b"v"]] * len(KEYS)
+
+
+def test_no_slot_moves_to_a_group_that_is_being_removed_without_its_knowledge(tmp_path, monkeypatch):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, *_ = groups.start().create("none", "0-16383", "none").addresses()
+        source = server(groups, 2)
+        groups[3].kill(1)
+
+        def send_late(node, *args, **options):
+            """Let group 3 return, and group 2 get a plan of which group 1 hears too late."""
+            if groups[3].living():
+                return send(node, *args, **options)
+            groups[1].pause(1)
+            groups[3].start()
+            send(source, "PLAN", Plan((SlotRange(0, 99, 3),)))
+            eventually(lambda: (known := describe(source).map).ranges_of(3) or known.plan.obstacle)
+            groups[2].pause(1), groups[3].pause(1), groups[1].resume(1)
+            send(node, *args, **options)
+            return groups[2].resume(1), groups[3].resume(1)
+
+        monkeypatch.setattr(shard_members, "send", send_late)
+        succeeds("shard", "remove", first, 3)
+        assert describe(source).map.count_slots(2) == 16384
