@@ -115,6 +115,7 @@ def carry_out(
     refuse_replaced(groups.values())
     groups = watch(groups, "Finishing an earlier plan")
     for _ in range(ROUNDS_MAX):
+        refuse_replaced(groups.values())  # Its repair ends the wait, and would cut a new move in two.
         steps = steps_of(groups, planner, skipped)
         if not steps:
             break

@@ -4,8 +4,8 @@ from contextlib import closing, suppress
 
 import pytest
 
-from respraft.cli import shard_members
-from respraft.cli.shard_groups import describe, send
+from respraft.cli import shard_members, shard_moves
+from respraft.cli.shard_groups import all_groups, describe, send
 from respraft.keyspace.shard_map import Plan, SlotRange
 from respraft.keyspace.slots import slot_of
 from respraft.net.client import Connection, Server, ServerError, ServerFailed, packed
@@ -355,3 +355,19 @@ def test_no_slot_moves_to_a_group_that_is_being_removed_without_its_knowledge(tm
         monkeypatch.setattr(shard_members, "send", send_late)
         succeeds("shard", "remove", first, 3)
         assert describe(source).map.count_slots(2) == 16384
+
+
+def test_no_plan_is_stored_if_a_group_is_restored_while_an_earlier_one_ends(tmp_path, monkeypatch):
+    with Sharded(tmp_path, 3, nodes=1) as groups:
+        first, _, third = groups.start().create("0-16383", "none", "none").addresses()
+        succeeds("backup", "--one-group", third, tmp_path / "backup")
+
+        def watch(found, _title):
+            monkeypatch.undo()
+            restore(groups[3], tmp_path / "backup")
+            groups[3].start()
+            return all_groups(found[1])
+
+        monkeypatch.setattr(shard_moves, "watch", watch)
+        refused = in_process("shard", "move", first, "--slots", "0", "--to", 2)
+        assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
