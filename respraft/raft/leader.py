@@ -6,9 +6,9 @@ arrived, a peer gets at most one append and one heartbeat.
 **The fast majority.** A commit or a read needs answers from a majority, not from all voters. With each tick
 the leader chooses the voters that answer fastest, just enough for a majority together with itself. Until the
 next tick only these voters get each append at once, and only they are asked for the echoes that reads wait
-for. The other peers get one append per tick, with all entries that have accumulated. This saves them most
-messages, log writes and turns. If a voter of the fast majority hangs, the next tick sends everything to the
-other voters, too, and chooses a new fast majority.
+for. The other peers get one append per tick, with all entries that have accumulated, and under a steady load
+one in `GATHER_TICKS`. This saves them most messages, log writes and turns. So a voter keeps its place unless
+another one is clearly faster. If it hangs, the next tick chooses another one, which gets everything at once.
 
 Raft paper: sections 5.3, 5.4.2 and 8. Raft dissertation: sections 6.2, 6.4, 10.2.1.
 """
@@ -35,6 +35,12 @@ from respraft.raft.state import RaftState
 
 ECHO_TIMEOUT_FACTOR: Final = 3
 """Reads wait for the fast majority for this many times its usual answer time. Then all peers are asked."""
+
+GATHER_TICKS: Final = 5
+"""Entries wait so long for a peer that nobody needs, once they have been coming for as long."""
+
+ADVANTAGE: Final = 1.5
+"""A voter of the fast majority gives its place to one that is more than so many times as fast."""
 
 GATHERED_MAX: Final = 64
 """A peer that lacks more entries than this gets them at once, so that a long log is sent at full speed."""
@@ -82,6 +88,9 @@ def tick(state: RaftState) -> None:
         state.become_follower(state.term, NOBODY)
         return
     _choose_fast_majority(state)
+    flows = state.log.commit_index >= state.ticked_index < state.log.last_index
+    state.flowing_ticks = state.flowing_ticks + 1 if flows else 0
+    state.ticked_index = state.log.last_index
     if state.reads.under_way and state.clock.monotonic_ms >= state.echo_due_ms:
         state.heartbeat_tick = state.ticks
     transfer.tick(state)
@@ -289,7 +298,7 @@ def _choose_fast_majority(state: RaftState) -> None:
     """Choose the voters that answer fastest, just enough for a majority together with this node."""
     quorum, now_ms = state.quorum, state.clock.monotonic_ms
     voters = [
-        (peer.link_ended, peer.answer_ms(now_ms), peer_id)
+        (peer.link_ended, _slowness_ms(peer, now_ms), peer_id)
         for peer_id, peer in state.peers.items()
         if peer_id in quorum.voters
     ]
@@ -300,6 +309,12 @@ def _choose_fast_majority(state: RaftState) -> None:
         majority.append(peer_id)
     for peer_id, peer in state.peers.items():
         peer.in_fast_majority = peer_id in majority
+
+
+def _slowness_ms(peer: Progress, now_ms: float) -> float:
+    """Return by what voters are compared. One slow answer counts little, unless it is still missing."""
+    time_ms = max(peer.echoes.usual_ms, peer.acks.usual_ms, peer.missing_ms(now_ms))
+    return time_ms / ADVANTAGE if peer.in_fast_majority else time_ms
 
 
 def _confirm_reads(state: RaftState) -> None:
@@ -340,7 +355,7 @@ def _commit_report_due(state: RaftState, peer: Progress, base_index: Index) -> b
     return (
         state.reports_commits_at_once
         or told < peer.awaited_commit
-        or state.ticks > peer.sent_tick
+        or _has_waited(state, peer)
         or told < state.large_index <= known
     )
 
@@ -360,16 +375,21 @@ def _is_due(state: RaftState, peer: Progress) -> bool:
 
 
 def _may_gather(state: RaftState, peer: Progress) -> bool:
-    """Whether the entries for this peer may wait for the next tick, because nobody waits for its answer."""
+    """Whether the entries for this peer may wait for a later tick, because nobody waits for its answer."""
     return not (
         peer.in_fast_majority
         or state.reports_commits_at_once
-        or state.ticks > peer.sent_tick
+        or _has_waited(state, peer)
         or peer.sent_commit < peer.awaited_commit
         or peer.next_index <= state.large_index
         or state.log.last_index - peer.next_index >= GATHERED_MAX
         or state.transfer is not None
     )
+
+
+def _has_waited(state: RaftState, peer: Progress) -> bool:
+    """Whether the last append to a peer was sent so long ago that nothing waits any longer."""
+    return state.ticks - peer.sent_tick >= (GATHER_TICKS if state.flowing_ticks >= GATHER_TICKS else 1)
 
 
 def _takes_entries(state: RaftState, peer: Progress) -> bool:

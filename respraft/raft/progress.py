@@ -19,8 +19,12 @@ Entries that wait for a slow peer stay in the log. They are not copied into a qu
 
 from collections import deque
 from math import inf
+from typing import Final
 
 from respraft.raft.message import Index
+
+RISE_ANSWERS: Final = 8
+"""A peer's usual answer time follows slower answers over about so many of them, and a faster one at once."""
 
 
 class AnswerTime:
@@ -28,6 +32,7 @@ class AnswerTime:
 
     def __init__(self) -> None:
         self.last_ms = inf  # Infinite: no answer yet.
+        self.usual_ms = inf
         self._number = 0  # The message that is being timed. 0: none.
         self._sent_ms = 0.0
 
@@ -41,11 +46,13 @@ class AnswerTime:
         """Note that the peer has answered message `number`, and so all earlier ones."""
         if self._number and number >= self._number:
             self._number = 0
-            self.last_ms = now_ms - self._sent_ms
+            self.last_ms = last_ms = now_ms - self._sent_ms
+            usual_ms = min(self.usual_ms, last_ms)
+            self.usual_ms = usual_ms + (last_ms - usual_ms) / RISE_ANSWERS
 
-    def expected_ms(self, now_ms: float) -> float:
-        """How long the last answer took, or how long the current one is missing if that is longer."""
-        return max(self.last_ms, now_ms - self._sent_ms) if self._number else self.last_ms
+    def missing_ms(self, now_ms: float) -> float:
+        """How long the current answer is missing."""
+        return now_ms - self._sent_ms if self._number else 0.0
 
 
 class Progress:
@@ -117,7 +124,11 @@ class Progress:
 
     def answer_ms(self, now_ms: float) -> float:
         """How long this peer takes to answer. The slower kind of answer counts."""
-        return max(self.echoes.expected_ms(now_ms), self.acks.expected_ms(now_ms))
+        return max(self.echoes.last_ms, self.acks.last_ms, self.missing_ms(now_ms))
+
+    def missing_ms(self, now_ms: float) -> float:
+        """How long an answer of this peer is missing."""
+        return max(self.echoes.missing_ms(now_ms), self.acks.missing_ms(now_ms))
 
     def sent(self, last_index: Index, size: int, tick: int) -> None:
         """Note that an append is being sent. `last_index` is its last entry, or its base if there is none.

@@ -133,6 +133,8 @@ class RaftState:
         self.lease_void_term: Term = 0  # A transfer began in this term, so leases are not valid in it.
         self.reports_commits_at_once = True  # False: the driver calls `expect_commit` where clients wait.
         self.large_index: Index = 0  # The last large entry that this node appended as a leader.
+        self.ticked_index: Index = 0  # The end of the log at the leader's last tick.
+        self.flowing_ticks = 0  # Ticks in a row with new entries, and with all earlier ones committed.
 
         # Output for the next `Ready`.
         self.messages: list[tuple[NodeId, Message]] = []

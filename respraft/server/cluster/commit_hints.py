@@ -1,7 +1,7 @@
 """Lets the leader tell a follower of a commit at once if clients of the follower wait for its effects.
 
 Usually a follower learns of a commit with the next entries, or after a tick (`raft/leader.py`). Its
-subscribers and blocked clients would then be up to 10 ms late. So a follower tells the leader which kinds of
+subscribers and blocked clients would then be up to 50 ms late. So a follower tells the leader which kinds of
 effects its clients wait for. When the leader has applied an entry with such an effect, it reports the commit.
 
 The follower repeats this every second, and the leader forgets what is not repeated. So a change of

@@ -10,6 +10,7 @@ from respraft.raft.message import (
     ReadIndexRequest,
     ReadIndexResponse,
 )
+from respraft.raft.progress import RISE_ANSWERS
 from respraft.raft.ready import Role
 from tests.unit.raft.cluster import Cluster, Host, configuration_of
 
@@ -299,9 +300,18 @@ def test_a_follower_that_is_fast_again_returns_to_the_fast_majority() -> None:
     cluster, leader = timed(echo_ms={2: 9, 3: 2})
     ask(leader, "first")
     assert asked(cluster) == [3]
-    time_echoes(cluster, leader, {2: 1, 3: 2})
+    for _ in range(2 * RISE_ANSWERS):
+        time_echoes(cluster, leader, {2: 1, 3: 2})
     ask(leader, "second")
     assert asked(cluster) == [2]
+
+
+def test_a_follower_keeps_its_place_unless_another_one_is_clearly_faster() -> None:
+    cluster, leader = timed(echo_ms={2: 9, 3: 2})
+    for echo_ms in [{2: 5, 3: 4}] * 40 + [{2: 4, 3: 5}] * 40 + [{2: 4, 3: 9}]:
+        time_echoes(cluster, leader, echo_ms)
+    ask(leader, "read")
+    assert asked(cluster) == [3]
 
 
 def test_a_follower_whose_link_has_ended_is_asked_last() -> None:

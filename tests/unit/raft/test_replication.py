@@ -3,7 +3,7 @@
 import pytest
 
 from respraft.config import RaftConfig
-from respraft.raft.leader import GATHERED_MAX, LARGE_ENTRY_BYTES
+from respraft.raft.leader import GATHER_TICKS, GATHERED_MAX, LARGE_ENTRY_BYTES
 from respraft.raft.message import (
     AppendRequest,
     AppendResponse,
@@ -174,6 +174,35 @@ def test_a_follower_that_hangs_delays_only_one_write_until_the_next_tick() -> No
         leader.propose(payload)
         cluster.settle()
         assert leader.node.commit_index == leader.node.last_index, "node 3 has replaced node 2"
+
+
+def flowing(ticks: int) -> tuple[Cluster, Host, list[int]]:
+    """Propose an entry before each tick. Return also how many entries node 3 lacks after each."""
+    cluster, leader = gathering()
+    lacking = []
+    for _ in range(ticks):
+        leader.propose(b"a")
+        cluster.settle()
+        cluster.pass_ticks()
+        lacking.append(leader.node.last_index - cluster[3].node.last_index)
+    return cluster, leader, lacking
+
+
+def test_under_a_steady_load_the_other_follower_gets_entries_every_few_ticks() -> None:
+    cluster, leader, lacking = flowing(3 * GATHER_TICKS + 1)
+    assert lacking[-GATHER_TICKS:] == [4, 0, 1, 2, 3]
+    cluster.pass_ticks()
+    assert cluster[3].node.commit_index == leader.node.last_index, "the load has ended"
+
+
+def test_under_a_steady_load_a_follower_that_hangs_is_replaced_at_the_next_tick() -> None:
+    cluster, leader, _ = flowing(3 * GATHER_TICKS)
+    cluster.isolate(2)
+    leader.propose(b"b")
+    cluster.settle()
+    assert leader.node.commit_index < leader.node.last_index
+    cluster.pass_ticks()
+    assert leader.node.commit_index == leader.node.last_index
 
 
 def test_a_follower_whose_link_ends_leaves_the_fast_majority_at_once() -> None:
