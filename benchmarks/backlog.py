@@ -286,17 +286,17 @@ def _delete_in_transaction(client: redis.Redis, keys: int) -> tuple[float, objec
 def _expire_together(client: redis.Redis, keys: int) -> tuple[float, object]:
     """Give the keys one deadline. The time counts from then until the server has deleted them all."""
 
-    def expire_at(deadline_s: float) -> None:
-        commands = (("PEXPIREAT", key, round(deadline_s * 1000)) for key in _jobs(range(keys)))
+    def expire_at(deadline_s: float, count: int) -> None:
+        commands = (("PEXPIREAT", key, round(deadline_s * 1000)) for key in _jobs(range(count)))
         write_commands(client.get_connection_kwargs()["port"], commands)
 
     def expired() -> int:
         return int(client.info("stats")["expired_keys"])
 
     before, began_s = expired(), time.time()
-    expire_at(began_s + 3600)  # Shows how long it takes to set the deadline.
-    deadline_s = time.time() + 1.5 * (time.time() - began_s) + 1
-    expire_at(deadline_s)
+    expire_at(began_s + 3600, keys // 10)  # Shows how long it takes to set the deadline.
+    deadline_s = time.time() + 25 * (time.time() - began_s) + 1
+    expire_at(deadline_s, keys)
     if (early_s := deadline_s - time.time()) < 0:
         raise LoadFailed("the deadline passed before all keys had it. Repeat the row on a quieter host")
     time.sleep(early_s)

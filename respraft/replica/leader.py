@@ -48,6 +48,7 @@ class Leader:
         self._admission: tuple[Term, Admission] | None = None
         self._reported: set[NodeId] = set()  # Nodes that sent unreadable payloads in this term.
         self._time_entry_ms = 0.0
+        self._time_index: Index = 0
 
     @property
     def active(self) -> bool:
@@ -126,7 +127,18 @@ class Leader:
         # The next entry can follow at once.
         if expire_at <= self._applier.log_time_ms or now_ms - self._time_entry_ms >= TIME_ENTRY_MS:
             self._time_entry_ms = now_ms
-            core.propose(TIME_PAYLOAD)
+            self._time_index = core.propose(TIME_PAYLOAD)
+
+    def continue_expiry(self, now_ms: float) -> bool:
+        """Call `append_time` without waiting for a tick, if no client has written since its last entry.
+
+        Returns:
+            Whether there is a new entry.
+        """
+        index = self._time_index
+        if index == self._applier.index:
+            self.append_time(now_ms)
+        return self._time_index != index
 
     def report_commit(self, peer: NodeId) -> None:
         """Tell a follower of the entries that are committed now, without waiting for the next tick."""

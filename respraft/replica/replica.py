@@ -698,6 +698,8 @@ class Replica:
             self.snapshots.applied(entries)
         if self._proposer.session != session or self._proposer.can_go:
             self._again = True  # Waiting batches can leave now.
+        elif self.leading.continue_expiry(self._now_ms):
+            self._again = True
         if self._loading and self._core.commit_index - applier.index <= LOADING_ENTRIES:
             self._loading = False
 

@@ -1,5 +1,6 @@
 """Time comes from the log, so all nodes agree on which keys have expired."""
 
+from respraft.engine.state_machine import EXPIRED_KEYS_MAX
 from respraft.replica.command_group import CommandGroup
 from respraft.replica.payload import KIND_TIME, parse_header
 from respraft.resp.replies import OK
@@ -94,9 +95,9 @@ def test_expired_keys_are_removed_in_steps_of_limited_size() -> None:
     leader.replica.submit(CommandGroup("c", 0, writes, [], 1000))
     cluster.settle()
     assert cluster.ask(1, "DBSIZE") == [1000]
-    cluster.advance(300)
-    assert cluster.ask(1, "DBSIZE") == [0]
-    assert time_entries(leader) > 1
+    cluster.advance(110)
+    assert leader.machine.sizes() == {}, "no step waits for a tick"
+    assert time_entries(leader) == 1000 // EXPIRED_KEYS_MAX
 
 
 def test_the_logs_time_does_not_jump_at_a_new_leader() -> None:
