@@ -95,13 +95,13 @@ def zintercard(ctx: Context, args: list[bytes]) -> int:
 def _union(ctx: Context, operation: _Operation) -> list[bytes]:
     """Return the entries of the union."""
     scores: dict[bytes, float] = {}
-    counts = operation.counts
+    counts, aggregate = operation.counts, operation.aggregate
     for source, weight in sorted(operation.sources, key=_size):
         ctx.budget.spend(len(source))
         for member, score in _scores(source):
-            new = weight if counts else _number(weight * score)
+            new = weight if counts else score if weight == 1 else _number(weight * score)
             old = scores.get(member)
-            scores[member] = new if old is None else operation.aggregate(old, new)
+            scores[member] = new if old is None else aggregate(old, new)
     return [encode_score(score) + member for member, score in scores.items()]
 
 

@@ -18,8 +18,8 @@ PREFETCH_MIN: Final = 3
 """Fewer commands read their records from the store themselves."""
 
 PREFETCH_KEYS_MAX: Final = 20_000
-"""Maximum number of keys that are read ahead. Later commands read their own records. A transaction can name
-millions of keys, and is often refused before it uses most of them."""
+"""Maximum number of keys that are read ahead at a time. A transaction can name millions of keys, and is often
+refused before it uses most of them."""
 
 
 class Calls:
@@ -41,6 +41,8 @@ class Calls:
         self._rows: list[Args] = []
         self._ends = [0] * len(definitions)  # For each command: the position after its series, or 0.
         self._single_until = 0
+        self.fetched = len(definitions)
+        """The position of the first command that the last `prefetch` has left out."""
 
     def rows(self) -> list[Args]:
         """Return the commands one by one. If they came by columns, the first call builds them."""
@@ -87,15 +89,15 @@ class Calls:
         """Tell whether all are calls of one write, in one database, without ACL rules to check."""
         return self._is_uniform() and self.definitions[0].kind is Kind.WRITE and not self.users
 
-    def prefetch(self, databases: Sequence[Database]) -> None:
-        """Read the records of the commands that are in no series. A series function reads its own."""
+    def prefetch(self, databases: Sequence[Database], start: int = 0) -> None:
+        """Read the records of the commands from a position on. A series function reads its own."""
         commands = self._commands
         if len(self._ends) < PREFETCH_MIN or 0 not in self._ends:
             return
         if type(commands) is Columns and self.definitions[0].keys is FIRST and not self.databases:
             databases[0].prefetch(commands.arguments[0])
             return
-        for database, keys in self.keys_by_database().items():
+        for database, keys in self.keys_by_database(start).items():
             databases[database].prefetch(keys)
 
     def _is_uniform(self) -> bool:
@@ -105,22 +107,29 @@ class Calls:
             not databases or databases.count(databases[0]) == len(databases)
         )
 
-    def keys_by_database(self) -> dict[int, list[bytes]]:
+    def keys_by_database(self, start: int = 0) -> dict[int, list[bytes]]:
         """Return the keys of the commands that are in no series."""
         wanted: dict[int, list[bytes]] = {0: []}
         keys = wanted[0]
-        for position, args in enumerate(self.rows()):
+        rows, count = self.rows(), 0
+        self.fetched = len(rows)
+        for position in range(start, len(rows)):
             if self._ends[position]:
                 continue
+            if count > PREFETCH_KEYS_MAX:
+                self.fetched = position
+                break
+            args = rows[position]
             if self.databases:
                 keys = wanted.setdefault(self.databases[position], [])
             definition = self.definitions[position]
             if definition.keys is FIRST:
                 keys.append(args[1])
+                count += 1
             else:
-                keys.extend(keys_of(definition, args)[:PREFETCH_KEYS_MAX])
-            if len(keys) > PREFETCH_KEYS_MAX:
-                break
+                named = keys_of(definition, args)[:PREFETCH_KEYS_MAX]
+                keys += named
+                count += len(named)
         return wanted
 
 

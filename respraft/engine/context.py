@@ -47,6 +47,7 @@ from respraft.keyspace.record import (
     value_start,
 )
 from respraft.keyspace.rows import undo
+from respraft.keyspace.sets import Set
 from respraft.keyspace.sorted_sets import SortedSet
 from respraft.resp.errors import no_such_key, string_too_long, wrong_type
 
@@ -64,6 +65,8 @@ class CannotUndo(Exception):
 
 
 _Value = TypeVar("_Value", bound=Value)
+
+_WITH_ROW_FOR_EACH: Final[dict[int, type[Value]]] = {kind.TYPE: kind for kind in (Hash, Set, SortedSet)}
 
 
 def _opened(kind: type[_Value], data: Database, number: int, value: bytes) -> _Value:
@@ -415,6 +418,8 @@ class Context:
         data = self.data if target_database is None else self.keyspace.databases[target_database]
         reference = record.reference
         if reference[:1] == ELEMENTS:
+            if self.budget.is_first_try and self._rows_at_least(record) > self.budget.work_max:
+                raise self.budget.give_up()  # It would after copying so many.
             reference = self._copy_rows(reference, data)
         elif reference:
             value = strings.read(self.data, record)
@@ -442,6 +447,12 @@ class Context:
     def _store(self, key: bytes, kind: int, expire_at: int, value: bytes, reference: bytes) -> None:
         record = encode_record(kind, expire_at, self.revision, value, reference)
         self.data.put(key, record, self.data.get(key))
+
+    def _rows_at_least(self, record: Record) -> int:
+        """Return the elements of a collection that has a row for each, or else 0. This reads no row."""
+        kind = _WITH_ROW_FOR_EACH.get(record.type)
+        number = int.from_bytes(record.reference[1:], "big")
+        return 0 if kind is None else kind(self.data, number, record.value).extent[0]
 
     def _copy_rows(self, reference: bytes, target: Database) -> bytes:
         """Copy the rows of a collection; return the reference to the copy."""

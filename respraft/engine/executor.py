@@ -593,6 +593,8 @@ class Executor:
         replies: list[Outcome] = []
         position, count = 0, len(commands)
         while position < count:
+            if position >= calls.fetched:
+                calls.prefetch(self._keyspace.databases, position)
             position = self._call_next(calls, position, count, _MULTI, replies)
         return replies
 

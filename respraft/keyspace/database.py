@@ -45,10 +45,11 @@ from respraft.keyspace.record import (
     imported_at,
     index_expiry,
     index_key,
-    index_placed,
+    index_name,
     index_reference,
     index_rows,
     is_document,
+    place_of_key,
     place_start,
     placed,
     prefix_of,
@@ -69,6 +70,9 @@ PREFETCH_KEYS: Final = 256
 
 PREFETCH_BYTES: Final = 4 << 20
 """When a slice has more than this, later records are read one by one, when they are needed."""
+
+SORTED_KEYS_MIN: Final = 10_000
+"""So many records are fetched in the store's order, because neighbours share its blocks."""
 
 _SPECIAL: Final = EXPIRES | HAS_REFERENCE
 
@@ -269,6 +273,8 @@ class Database:
     def prefetch(self, keys: list[bytes]) -> None:
         """Read the records that a series is going to need from the store, in few calls."""
         tally = self._tally
+        if len(keys) >= SORTED_KEYS_MIN:
+            keys = sorted(keys, key=place_of_key)
         for start in range(0, len(keys), PREFETCH_KEYS):
             before = tally.read_bytes
             self.records.get_many(keys[start : start + PREFETCH_KEYS])
@@ -386,9 +392,9 @@ class Database:
         for entry, reference in self.expiries.items(self.first_entry, index_key(time_ms + 1, b"")):
             end = index_expiry(entry)
             if index_reference(reference) == PARTS:
-                end = end_of_life(self.records.get(without_place(index_placed(entry))) or b"")
+                end = end_of_life(self.records.get(index_name(entry)) or b"")
             if end <= time_ms:
-                yield end, without_place(index_placed(entry))
+                yield end, index_name(entry)
 
     def expire(self, time_ms: int, keys_max: int) -> tuple[list[bytes], list[bytes]]:
         """Delete records whose expire time is at or before `time_ms`, after a look at up to `keys_max` keys.
@@ -403,43 +409,51 @@ class Database:
         passed, first_held = imports.passed.get(self.number, b""), imports.first_held()
         seen, following = self._due_entries(max(self.first_entry, passed), time_ms, keys_max)
         if self.indexes is not None:
-            count = self.indexes.may_expire(
-                [without_place(index_placed(entry)) for entry, _ in seen], keys_max
-            )
+            count = self.indexes.may_expire([index_name(entry) for entry, _ in seen], keys_max)
             if count < len(seen):
                 seen, following = seen[:count], seen[count][0]
-        due = [(entry, index_reference(value)) for entry, value in seen if imported_at(value) < first_held]
-        deleted = {index_placed(entry): None for entry, reference in due if reference != PARTS}
-        keys = [without_place(key) for key in deleted]
-        with_parts = [entry for entry, _ in due if index_placed(entry) not in deleted]
+        entries: list[bytes] = []
+        with_parts: list[bytes] = []
+        for entry, value in seen:
+            if not value:
+                entries.append(entry)
+            elif imported_at(value) < first_held:
+                reference = index_reference(value)
+                (with_parts if reference == PARTS else entries).append(entry)
+                if reference not in (b"", PARTS):
+                    self.drop(reference)
+        has_held = len(entries) + len(with_parts) < len(seen)
+        keys = [index_name(entry) for entry in entries]
+        if with_parts:
+            deleted = set(keys)
+            entries += [entry for entry in with_parts if index_name(entry) in deleted]
+            with_parts = [entry for entry in with_parts if index_name(entry) not in deleted]
         self.records.delete_many(keys)
         if self.indexes is not None:
             self.indexes.forget(keys)
         if self.slot_index is not None:
             self.slot_index.delete_many([by_slot(key) for key in keys])
-        self.expiries.delete_many([entry for entry, _ in due if index_placed(entry) in deleted])
-        for _, reference in due:
-            if reference not in (b"", PARTS):
-                self.drop(reference)
-        self.count -= len(deleted)
-        self.expiring -= len(deleted)
+        self.expiries.delete_many(entries)
+        self.count -= len(keys)
+        self.expiring -= len(keys)
         if with_parts:
             following = with_parts[0]
-        if passed or len(due) < len(seen):
+        if passed or has_held:
             if seen:
                 passed = with_parts[0] if with_parts else seen[-1][0] + b"\0"
             imports.advance(self.number, passed, following)
             following = next(self.expiries.keys(self.first_entry), None)
         self._begin_index_at(following)
-        return keys, [without_place(index_placed(entry)) for entry in with_parts]
+        return keys, [index_name(entry) for entry in with_parts]
 
     def _due_entries(
         self, low: bytes, time_ms: int, most: int
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         """Return up to `most` rows of the expiry index that are due, from `low` on, and the next entry."""
         due: list[tuple[bytes, bytes]] = []
+        end = index_key(time_ms + 1, b"")
         for entry, value in self.expiries.items(low):
-            if len(due) == most or index_expiry(entry) > time_ms:
+            if len(due) == most or entry >= end:
                 return due, entry
             due.append((entry, value))
         return due, None

@@ -56,7 +56,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
-from respraft.storage.state_batches import Block, Step, give_way
+from respraft.storage.state_batches import Block, Step, give_way, in_order
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
@@ -222,8 +222,7 @@ class Keyspace:
             if database.next_expiry() <= time_ms and most > 0:
                 self._uncommitted = True
                 keys, hashes = database.expire(time_ms, most)
-                for key in keys:  # Their records were not read, so their revisions are not known.
-                    self.removals.note(database.number, key, revision)
+                self.removals.note_many(database.number, keys, revision)  # Their own ones were not read.
                 part = expired[number] = Expired(keys, hashes, [], [])
                 most -= len(keys)
                 indexes, end = database.indexes, self.budget.steps
@@ -581,12 +580,17 @@ class Keyspace:
         self._tally.changed.clear()
         self._tally.changed_bytes = self._seen_bytes = 0
         future = self._store.begin_write_down(
-            lambda: _step(self._store, besides, parts, cleared, dropped, size)
+            lambda: _step(self._store, besides, parts, cleared, dropped, size, self._has_time)
         )
         future.add_done_callback(lambda future: _mark(write, future))
         self._on_way.append(future)
         self._return_written(ROWS_AT_ONCE)
         return future
+
+    def _has_time(self, written: float) -> bool:
+        """Tell whether clients write, but so that the buffer is at most two thirds full when the store is
+        free. This runs on the store's thread, which has written this share of its rows."""
+        return 0 < self._tally.changed_bytes < (0.1 + 0.55 * written) * self._changed_bytes_max
 
 
 class _Swapped:
@@ -622,6 +626,7 @@ def _step(
     cleared: list[tuple[bytes, bytes]],
     dropped: list[bytes],
     size: int,
+    has_time: Callable[[float], bool] | None = None,
 ) -> Step:
     """Build the write. This runs on the store's thread."""
     cleared = cleared + [_range(prefix) for prefix, changes in parts if changes.clears]
@@ -639,6 +644,7 @@ def _step(
         cleared,
         len(besides) + len(deleted) + sum([len(changes.rows) for _, changes in parts]),
         size,
+        has_time,
     )
 
 
@@ -656,10 +662,10 @@ def _blocks(
         if prefix[:1] == SLOT_INDEX and len(changes.rows) >= SORTED_ROWS_MIN:
             yield from _blocks_by_slot(prefix, changes.rows)
             continue
-        keys, values = list(changes.rows), list(changes.rows.values())
-        for start in range(0, len(keys), ROWS_AT_ONCE):
-            end = start + ROWS_AT_ONCE
-            yield [prefix + key for key in changes.in_order(keys[start:end])], values[start:end]
+        names, values = iter(changes.rows), iter(changes.rows.values())
+        while keys := list(islice(names, ROWS_AT_ONCE)):
+            stored = all_placed(keys, prefix) if changes.placed else [prefix + key for key in keys]
+            yield stored, list(islice(values, ROWS_AT_ONCE))
 
 
 def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterator[Block]:
@@ -676,9 +682,7 @@ def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterato
     keys.reverse()
     values.reverse()
     while keys:
-        rows = dict(zip(all_placed(keys.pop()), values.pop(), strict=True))
-        order = sorted(rows)
-        yield [prefix + key for key in order], [rows[key] for key in order]
+        yield in_order(all_placed(keys.pop(), prefix), values.pop())
 
 
 def _blocks_by_slot(prefix: bytes, index: dict[bytes, bytes | None]) -> Iterator[Block]:

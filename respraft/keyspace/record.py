@@ -251,9 +251,9 @@ def without_place(placed_key: bytes) -> bytes:
     return placed_key[PLACE_BYTES:]
 
 
-def all_placed(keys: list[bytes]) -> list[bytes]:
-    """Return `placed` of each key. One call for many is quicker."""
-    return [_place(crc32(key)) + key for key in keys]
+def all_placed(keys: list[bytes], prefix: bytes = b"") -> list[bytes]:
+    """Return `placed` of each key, behind a prefix. One call for many is quicker."""
+    return [b"%b%b%b" % (prefix, _place(crc32(key)), key) for key in keys]
 
 
 def place_start(place: int) -> bytes:
@@ -312,6 +312,11 @@ def index_expiry(entry: bytes) -> int:
 def index_placed(entry: bytes) -> bytes:
     """Return the record's key in a key of the expiry index."""
     return entry[8:]
+
+
+def index_name(entry: bytes) -> bytes:
+    """Return the client's key in a key of the expiry index."""
+    return entry[8 + PLACE_BYTES :]
 
 
 def prefix_of(kind: bytes, database: int, number: int | None = None) -> bytes:

@@ -57,6 +57,14 @@ class Removals:
         if self.active and database < DATABASES:
             self._raise(crc32(key, database) % SLOTS, revision)
 
+    def note_many(self, database: int, keys: list[bytes], revision: int) -> None:
+        """Do what `note` does for each key. This cannot be undone."""
+        if self.active and database < DATABASES:
+            revisions = self._revisions
+            for key in keys:
+                slot: int = crc32(key, database) % SLOTS
+                revisions[slot] = max(revisions[slot], revision)
+
     def note_all(self, database: int, revision: int) -> None:
         """Note that all keys of a database are deleted at a revision."""
         if self.active:

@@ -331,7 +331,7 @@ class Rows:
         if not rows:
             tally.changed[self] = None
         before = rows.get(key, UNKNOWN)
-        created = before is not UNKNOWN and key in recent.created
+        created = before is not UNKNOWN and self._is_created(key)
         if before is None or len(before) <= SMALL_ROW_BYTES or self._needs_copy(key, len(before)):
             self._journal.append((self, key, before, created))
         if before is UNKNOWN:
@@ -341,7 +341,8 @@ class Rows:
             if new or read is None or recent.hides:
                 if value is None:
                     return  # There is nothing to delete.
-                recent.created.add(key)
+                if not recent.hides:
+                    recent.created.add(key)
             recent.size += len(key)
             tally.changed_bytes += ROW_OVERHEAD_BYTES + len(key)
         elif value is None and created:
@@ -418,8 +419,10 @@ class Rows:
             recent.sort_in(new, present=True)
         if UNKNOWN in before:
             coming = [key for key, value in zip(keys, before, strict=True) if value is UNKNOWN]
-            before = _filled(before, self._find_many_below(coming, keep=False))
-            self._drop_read(coming)
+            below = self._find_many_below(coming, keep=False, takes=True)
+            before = _filled(before, below)
+            if not all(below):
+                recent.created.update([coming[at] for at in range(len(coming)) if below[at] is None])
             size = sum(map(len, coming))
             recent.size += size + len(UNKNOWN) * len(coming)  # These had no value to subtract.
             tally.changed_bytes += ROW_OVERHEAD_BYTES * len(coming) + size
@@ -435,10 +438,11 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
-        coming = [key for key in keys if key not in recent.rows]
+        coming = [key for key in keys if key not in recent.rows] if recent.rows else keys
         self._drop_read(coming)
         recent.sort_in(keys, present=True)
-        recent.created.update(coming)
+        if not recent.hides:
+            recent.created.update(coming)
         recent.rows.update(zip(keys, values, strict=True))
         size = sum(map(len, coming)) + sum(map(len, values))
         recent.size += size
@@ -450,13 +454,14 @@ class Rows:
         tally.check_writable()
         if not recent.rows:
             tally.changed[self] = None
-        created = recent.created
+        kept: list[bytes] = []
         for key in keys:
-            if key in created:
+            if self._is_created(key):
                 recent.remove_row(key)
             else:
                 recent.set_row(key, None)
-        self._drop_read(keys)
+                kept.append(key)
+        self._drop_read(kept)
         tally.changed_bytes += ROW_OVERHEAD_BYTES * len(keys) + sum(map(len, keys))
 
     def items(
@@ -614,6 +619,10 @@ class Rows:
         self._journal.append(_Changes(self, self._recent, keys))
         self._recent.expect(len(keys))
 
+    def _is_created(self, key: bytes) -> bool:
+        """Tell whether no layer below has a row that is there."""
+        return self._recent.hides or key in self._recent.created
+
     def _needs_copy(self, key: bytes, size: int) -> bool:
         """Tell whether the journal must get the old value of a row, as its next change.
 
@@ -659,17 +668,25 @@ class Rows:
                 return None
         return self._read.get(key)
 
-    def _find_many_below(self, keys: list[bytes], *, keep: bool) -> list[bytes | None]:
+    def _find_many_below(self, keys: list[bytes], *, keep: bool, takes: bool = False) -> list[bytes | None]:
         """Return the values of rows that have no recent change.
 
         Args:
             keys: The keys of the rows.
             keep: Whether to keep what is read from the store, to be read again.
+            takes: Whether the rows leave the cache, because they change. Each key comes once.
         """
         if self._recent.hides:
             return [None] * len(keys)
-        has_ranges = _has_ranges(self._below) or bool(self._recent.ranges)
-        values = list(map(self._find_below, keys)) if has_ranges else self._read.get_many(keys)
+        if _has_ranges(self._below) or self._recent.ranges:
+            values = list(map(self._find_below, keys))
+            self._drop_read(keys if takes else [])
+        elif takes:
+            read, before = self._read, self._read.size
+            values = [read.take(key) for key in keys]
+            self._tally.read_bytes -= before - read.size
+        else:
+            values = self._read.get_many(keys)
         for changes in self._below:
             missing = [key for key, value in zip(keys, values, strict=True) if value is UNKNOWN]
             if not missing:

@@ -47,7 +47,8 @@ class WriteBuffer:
         self.size = 0
         """The bytes of the keys and values in `rows`, until the hand-over."""
         self.created: set[bytes] = set()
-        """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written."""
+        """Keys of rows that no layer below has. Deleting such a row leaves nothing to be written. With
+        `hides`, this holds for all rows, and they need not be here."""
         self.ranges: list[tuple[bytes, bytes]] = []
         """No row below counts with low <= key < high. The store deletes these before it gets `rows`."""
         self.copies: dict[bytes, list[int]] = {}

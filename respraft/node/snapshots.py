@@ -21,7 +21,7 @@ import logging
 import secrets
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -39,6 +39,7 @@ from respraft.replica.feature_level import UnsupportedLevel, decode_level
 from respraft.replica.replica import Replica
 from respraft.replica.state_machine import META_PREFIX, Machine
 from respraft.storage.interface import StartRefused, StorageFailed
+from respraft.storage.state_batches import end_rests_until
 from respraft.storage.state_directory import StateDirectories, remove_state
 from respraft.storage.state_files import ArrivingState, StateFiles
 from respraft.storage.state_interface import StateStore
@@ -205,7 +206,9 @@ class StateThread(States, SnapshotOwner):
 
     def when_flushed(self, done: Callable[[], None]) -> None:
         """Call `done` after the next flush that begins, when the log was compacted."""
-        self._after_flush.append(done)
+        flushed: Future[None] = Future()
+        end_rests_until(flushed)
+        self._after_flush += [lambda: flushed.set_result(None), done]
 
     def adopt(self, node_id: NodeId) -> None:
         """Use another id for this node."""
@@ -226,7 +229,9 @@ class StateThread(States, SnapshotOwner):
         flush = self._machine.begin_flush()
         if flush is None:
             raise SnapshotFailed("the state cannot be flushed now")
-        files = StateFiles(await self._on_thread(self._checkpoint, flush, self._store))
+        made = self._thread.submit(self._checkpoint, flush, self._store)
+        end_rests_until(made)
+        files = StateFiles(await asyncio.wrap_future(made))
         sizes = await self._on_thread(files.sizes)
         # Read the term after the snapshot was taken. All entries in the snapshot were committed by then, so
         # every leader of this term or a newer one has them. That need not be true for an earlier term.

@@ -29,6 +29,7 @@ import contextlib
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -45,14 +46,14 @@ from rocksdict import (
     WriteOptions,
 )
 
-from respraft.config.memory import files_to_compact
+from respraft.config.memory import files_to_compact, is_small
 from respraft.config.open_files import shares
 from respraft.storage.dead_rows import Sample, Survey
 from respraft.storage.directory import make_directory, sync_directory, sync_file
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.reclaimer import Reclaimer
 from respraft.storage.rocksdb import find_recycled_record, limit_open_files, limit_own_files, open_database
-from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Step, give_way, in_pieces
+from respraft.storage.state_batches import BYTES_AT_ONCE, HALF_WAY, PUTS_AT_ONCE, Pace, Step, in_pieces
 from respraft.storage.state_blobs import BLOB_BYTES_MIN, blob_bytes, blob_options, find_damaged
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_walk import Walker, uncached
@@ -71,6 +72,13 @@ throughput. More are no faster and take more space.
 FILES_TO_SLOW_DOWN: Final = 24
 FILES_TO_STOP: Final = 40
 """RocksDB slows writes down, and stops them, when this many files wait for a compaction."""
+
+SMALL_LEVEL_RATIO: Final = 4
+LEVEL_BYTES_MIN: Final = 16 << 20
+LEVEL_BYTES_MAX: Final = 256 << 20
+"""With little memory, the first level has so many times the write buffer, within these limits, and each level
+so many times the one before. With RocksDB's 256 MiB and 10, a few small flushes would rewrite a large level.
+"""
 
 BLOOM_BITS: Final = 10
 """Bits per key in the filters of files. One in a hundred gets of a missing key then reads a block."""
@@ -256,7 +264,7 @@ class RocksStateStore(StateStore):
         if self._allows_blobs and not self._writes_blobs and step.size >= BLOB_BYTES_MIN:
             self._begin_blobs()
         with self.reclaimer.flushing:
-            self._write_step(Step(survey.passing(step.rows), step.cleared, step.count, step.size))
+            self._write_step(replace(step, rows=survey.passing(step.rows)))
             self._walker = Walker(self._database)
             self.reclaimer.note(survey.samples, ranges)
             self.flush()
@@ -277,10 +285,11 @@ class RocksStateStore(StateStore):
 
     def _write_in_pieces(self, step: Step) -> None:
         self._half_way = True
+        pace = Pace(step)
         try:
             for keys, values, cleared in in_pieces(step, PUTS_AT_ONCE):
                 self._write(keys, values, cleared)
-                give_way()
+                pace.rest(len(keys))
         except BaseException:
             self.reclaimer.stop()  # A compaction would flush the pieces.
             raise
@@ -393,6 +402,12 @@ def state_options(write_buffer_bytes: int, block_cache_bytes: int, memory_bytes:
     options.set_level_zero_file_num_compaction_trigger(files_to_compact(FILES_TO_COMPACT, memory_bytes))
     options.set_level_zero_slowdown_writes_trigger(files_to_compact(FILES_TO_SLOW_DOWN, memory_bytes))
     options.set_level_zero_stop_writes_trigger(files_to_compact(FILES_TO_STOP, memory_bytes))
+    if is_small(memory_bytes):
+        first_level = min(max(SMALL_LEVEL_RATIO * write_buffer_bytes, LEVEL_BYTES_MIN), LEVEL_BYTES_MAX)
+        options.set_max_bytes_for_level_base(first_level)
+        options.set_max_bytes_for_level_multiplier(SMALL_LEVEL_RATIO)
+        options.set_target_file_size_base(first_level // SMALL_LEVEL_RATIO)
+        options.set_target_file_size_multiplier(2)
     options.set_memtable_prefix_bloom_ratio(min(MEMTABLE_BLOOM_BYTES / write_buffer_bytes, 0.1))
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())

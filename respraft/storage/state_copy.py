@@ -1,9 +1,9 @@
 """A worker's copy of the state: a checkpoint, which never changes, and the worker's changes in memory."""
 
 import shutil
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby, islice, repeat
+from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
 from typing import Final
@@ -14,7 +14,7 @@ from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.key_ranges import KeyRanges, Row, overlaid
 from respraft.storage.state import INGESTING, RocksStateStore, state_options
-from respraft.storage.state_batches import PUTS_AT_ONCE, Step
+from respraft.storage.state_batches import PUTS_AT_ONCE, Step, in_order
 from respraft.storage.state_interface import StateStore
 
 _MEMTABLE_BYTES: Final = 1 << 20
@@ -35,9 +35,10 @@ class CopyStateStore(StateStore):
             block_cache_bytes=block_cache_bytes,
             read_only=True,
         )
-        self._rows: dict[bytes, bytes | None] = {}
-        self._order: list[bytes] | None = None  # The sorted keys of `_rows`. None: they must be sorted again.
-        self._present: list[bytes] | None = None  # Those of them that are not deleted.
+        self._keys: list[bytes] = []  # Of the changed rows, in order.
+        self._values: list[bytes | None] = []
+        self._by_key: dict[bytes, bytes | None] | None = None  # A long write never reads its changes here.
+        self._present: list[bytes] | None = None  # The keys that are not deleted.
         self._cleared = KeyRanges()
         self._hidden = KeyRanges()  # See `overlaid`.
 
@@ -46,8 +47,14 @@ class CopyStateStore(StateStore):
         """Ranges in which the rows of the checkpoint are deleted. They are sorted, and do not overlap."""
         return self._cleared.ranges()
 
+    @property
+    def _rows(self) -> dict[bytes, bytes | None]:
+        if self._by_key is None:
+            self._by_key = dict(zip(self._keys, self._values, strict=True))
+        return self._by_key
+
     def get(self, key: bytes) -> bytes | None:
-        if key in self._rows:
+        if self._keys and key in self._rows:
             return self._rows[key]
         return None if self._cleared.has(key) else self._base.get(key)
 
@@ -69,14 +76,21 @@ class CopyStateStore(StateStore):
         self.write_down(Step(iter([(list(puts), list(puts.values()))]), cleared, len(puts), 0))
 
     def write_down(self, step: Step) -> None:
-        rows, order = dict(self._rows), self._sorted()  # Iterators keep the old one.
+        rows, order = dict(self._rows), self._keys  # Iterators keep the old one.
         for low, high in step.cleared:
             self._cleared.add(low, high)
             for key in order[bisect_left(order, low) : bisect_left(order, high)]:
                 rows.pop(key, None)
-        for keys, values in step.rows:
+        keys: list[bytes] = []
+        values: list[bytes | None] = []
+        for more_keys, more_values in step.rows:
+            keys += more_keys
+            values += more_values
+        if rows:
             rows.update(zip(keys, values, strict=True))
-        self._rows, self._order, self._present = rows, None, None
+            keys, values = list(rows), list(rows.values())
+        self._keys, self._values = in_order(keys, values)
+        self._by_key = self._present = None
         self._hidden = KeyRanges(self.cleared)
 
     def flush(self) -> None:
@@ -97,10 +111,9 @@ class CopyStateStore(StateStore):
         Raises:
             StorageFailed: For example, the disk is full.
         """
-        rows = self._rows
-        if not rows and not self.cleared:
+        if not self._keys and not self.cleared:
             return False
-        size = sum(map(len, rows)) + sum(map(len, filter(None, rows.values())))
+        size = sum(map(len, self._keys)) + sum(map(len, filter(None, self._values)))
         try:
             if (free := shutil.disk_usage(path.parent).free) < size + FREE_BYTES_MIN:
                 raise OSError(f"{free} bytes are free on the disk, but {size + FREE_BYTES_MIN} are needed")
@@ -108,8 +121,7 @@ class CopyStateStore(StateStore):
             writer.open(str(path))
             if self.cleared:
                 del writer[INGESTING]
-            for key in self._sorted():
-                value = rows[key]
+            for key, value in zip(self._keys, self._values, strict=True):
                 if value is None:
                     del writer[key]
                 else:
@@ -121,10 +133,12 @@ class CopyStateStore(StateStore):
 
     def samples(self) -> list[Sample]:
         """Return samples of the rows of the checkpoint that the changed rows replace."""
-        survey, order = self._base.survey(), self._sorted()
-        for _, of_kind in groupby(order, key=itemgetter(slice(1))):
-            while keys := list(islice(of_kind, PUTS_AT_ONCE)):
-                survey.look_at(keys, list(map(self._rows.__getitem__, keys)))
+        survey, keys, start = self._base.survey(), self._keys, 0
+        while start < len(keys):  # The keys of a block have the same first byte.
+            most = min(start + PUTS_AT_ONCE, len(keys))
+            end = bisect_right(keys, keys[start][:1], start, most, key=itemgetter(slice(1)))
+            survey.look_at(keys[start:end], self._values[start:end])
+            start = end
         return survey.samples
 
     def _merged(self, low: bytes, high: bytes, *, reverse: bool, values: bool) -> Iterator[Row]:
@@ -136,12 +150,7 @@ class CopyStateStore(StateStore):
         if not (self._rows or self._cleared):
             return below(low, high)
         if self._present is None:
-            self._present = [key for key in self._sorted() if self._rows[key] is not None]
+            self._present = [key for key, value in self._rows.items() if value is not None]
         places = range(bisect_left(self._present, low), bisect_left(self._present, high))
         present = map(self._present.__getitem__, places[::-1] if reverse else places)
         return overlaid(self._rows, present, self._hidden, below, low, high, reverse=reverse)
-
-    def _sorted(self) -> list[bytes]:
-        if self._order is None:
-            self._order = sorted(self._rows)
-        return self._order

@@ -19,7 +19,7 @@ from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
 from respraft.storage.read_ahead import ReadAhead
 from respraft.storage.state import RocksStateStore
-from respraft.storage.state_batches import Step
+from respraft.storage.state_batches import Step, end_rests_until
 from respraft.storage.state_interface import StateStore
 
 _Result = TypeVar("_Result")
@@ -38,6 +38,7 @@ class ThreadedStateStore(StateStore):
         # Not named `_thread`: mypyc would turn that into a keyword of C.
         self._writer = thread or ThreadPoolExecutor(1, thread_name_prefix="respraft-state")
         self._failure: Exception | None = None
+        self._last_write: Future[None] | None = None
         self.changes = 0
         """How many changes were begun. While it stays the same, all checkpoints have the same rows."""
 
@@ -80,7 +81,8 @@ class ThreadedStateStore(StateStore):
 
     def begin_write_down(self, build: Callable[[], Step]) -> Future[None]:
         self.changes += 1
-        return self._submit(lambda: self._write_down(build))
+        self._last_write = write = self._submit(lambda: self._write_down(build))
+        return write
 
     def ingest(
         self, path: Path, cleared: Sequence[tuple[bytes, bytes]], samples: Sequence[Sample] = ()
@@ -120,6 +122,8 @@ class ThreadedStateStore(StateStore):
             self._store.close()
 
     def _submit(self, task: Callable[[], _Result]) -> "Future[_Result]":
+        if self._last_write is not None:
+            end_rests_until(self._last_write)
         return self._writer.submit(self._run, task)
 
     def _write_down(self, build: Callable[[], Step]) -> None:

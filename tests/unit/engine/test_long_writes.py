@@ -6,6 +6,7 @@ from typing import Final
 import pytest
 
 from respraft.commands.registry import lookup
+from respraft.engine import budget, calls
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import KEY_READS, LIST_EVENT, MESSAGE, SHARD_MESSAGE, STRING_EVENT
@@ -223,3 +224,25 @@ def test_the_records_that_it_has_not_changed_stay_cached(
     store.lookups = 0
     assert machine.read(reads, NOON_MS, NOON_MS) == values
     assert store.lookups == lookups
+
+
+@pytest.mark.parametrize("name", [b"SADD", b"HSET", b"ZADD"])
+def test_a_copy_that_is_too_long_reads_no_row_in_its_first_try(name, monkeypatch) -> None:
+    machine = new_machine()
+    words = [b"%d" % (number // 2) for number in range(2000)]
+    machine.apply(1, NOON_MS, [[name, b"large", *words]], (), ())
+    monkeypatch.setattr(budget, "FIRST_TRY_WORK_MAX", 999)
+    [outcome] = machine.apply(2, NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
+    assert isinstance(outcome, TooLong) and machine._keyspace.budget.steps == 0
+
+
+def test_a_long_transaction_fetches_all_its_records_in_batches(monkeypatch) -> None:
+    machine, keys = new_machine(), [b"%d" % number for number in range(100)]
+    machine.apply(1, NOON_MS, [[b"SET", key, b"1"] for key in keys], (), ())
+    machine.commit({})
+    single, get = [], MemoryStateStore.get
+    monkeypatch.setattr(calls, "PREFETCH_KEYS_MAX", 30)
+    monkeypatch.setattr(MemoryStateStore, "get", lambda store, key: single.append(key) or get(store, key))
+    monkeypatch.setattr(MemoryStateStore, "get_many", lambda store, keys: [get(store, key) for key in keys])
+    assert keep(machine, transaction(*[[b"DEL", key] for key in keys])).reply == [1] * 100
+    assert [key for key in single if key.startswith(b"r")] == []

@@ -225,6 +225,23 @@ def test_it_goes_down_by_itself_when_there_are_too_many_records() -> None:
     assert len(layered.thread.tasks) == 1
 
 
+def test_a_series_of_locks_that_expire_between_two_writes_leaves_nothing_to_write() -> None:
+    layered = Layered()
+    layered.run("SET old 1")
+    layered.machine.flush()
+    layered.run(*[f"SET {key} 1 PX 10" for key in ["old", *range(30)]])
+    assert layered.machine.expire(layered.index, NOON + 10) == 31
+    assert layered.machine._keyspace.databases[0].records.recent_keys(PLENTY) == [b"old"]
+
+
+def test_a_write_has_time_while_clients_fill_the_buffer_more_slowly_than_it_proceeds() -> None:
+    layered = Layered(records_max=100)
+    has_time = layered.machine._keyspace._has_time
+    assert not has_time(0.5), "nobody writes"
+    layered.run(*[f"SET {key} 1" for key in range(30)])
+    assert (has_time(0.1), has_time(0.5)) == (False, True)
+
+
 def test_a_full_write_buffer_is_written_in_pieces() -> None:
     gathered = BUFFERED_WHILE_BUSY * CHANGED_BYTES_MAX / 2
     buffer_bytes = 2 * CHANGED_BYTES_MAX  # As the node opens its store.

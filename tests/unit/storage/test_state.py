@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from respraft.storage import state_batches
 from respraft.storage.interface import StartRefused, StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_batches import Block, Step
@@ -194,6 +195,25 @@ def test_write_down_makes_all_writes_durable(disk: Disk) -> None:
     disk.store.write_down(step_of(many | {b"a": None, b"b2": b"2"}, [(b"b", b"c")]))
     disk.store.write({b"c": b"3"})
     assert everything(disk.crash()) == many | {b"b2": b"2", b"c": b"1"}
+
+
+@pytest.mark.parametrize("awaited", [False, True])
+def test_a_write_rests_while_it_has_time_and_nothing_waits_behind_it(tmp_path, monkeypatch, awaited):
+    rests, queued = [], threading.Event()
+    monkeypatch.setattr(state_batches, "pause", lambda *seconds: rests.extend(seconds))
+    monkeypatch.setattr(state_batches, "_expected", set())
+    store = ThreadedStateStore(
+        RocksStateStore(tmp_path, write_buffer_bytes=64 << 20, block_cache_bytes=1 << 20)
+    )
+    step = step_of({b"%05d" % number: b"1" for number in range(10 * state_batches.PUTS_AT_ONCE)})
+    step.has_time = lambda written: written < 0.45
+    written = store.begin_write_down(lambda: queued.wait() and step)
+    if awaited:
+        store.begin_checkpoint(tmp_path / "copy")
+    queued.set()
+    written.result()
+    store.close()
+    assert len(rests) == (0 if awaited else 5), "after the mark and four pieces"
 
 
 def breaking() -> Iterator[Block]:
