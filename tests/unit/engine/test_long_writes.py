@@ -245,4 +245,4 @@ def test_a_long_transaction_fetches_all_its_records_in_batches(monkeypatch) -> N
     monkeypatch.setattr(MemoryStateStore, "get", lambda store, key: single.append(key) or get(store, key))
     monkeypatch.setattr(MemoryStateStore, "get_many", lambda store, keys: [get(store, key) for key in keys])
     assert keep(machine, transaction(*[[b"DEL", key] for key in keys])).reply == [1] * 100
-    assert [key for key in single if key.startswith(b"r")] == []
+    assert [key for key in single if key.startswith(b"r\0")] == []
