@@ -8,7 +8,7 @@ the leader chooses the voters that answer fastest, just enough for a majority to
 next tick only these voters get each append at once, and only they are asked for the echoes that reads wait
 for. The other peers get one append per tick, with all entries that have accumulated, and under a steady load
 one in `GATHER_TICKS`. This saves them most messages, log writes and turns. So a voter keeps its place unless
-another one is clearly faster. If it hangs, the next tick chooses another one, which gets everything at once.
+another one is clearly faster. If its answer is missing for a tick, another one gets everything at once.
 
 Raft paper: sections 5.3, 5.4.2 and 8. Raft dissertation: sections 6.2, 6.4, 10.2.1.
 """
@@ -16,6 +16,7 @@ Raft paper: sections 5.3, 5.4.2 and 8. Raft dissertation: sections 6.2, 6.4, 10.
 from math import inf
 from typing import Final
 
+from respraft.config import TICK_MS
 from respraft.raft import membership, transfer
 from respraft.raft.message import (
     KIND_NORMAL,
@@ -312,8 +313,9 @@ def _choose_fast_majority(state: RaftState) -> None:
 
 
 def _slowness_ms(peer: Progress, now_ms: float) -> float:
-    """Return by what voters are compared. One slow answer counts little, unless it is still missing."""
-    time_ms = max(peer.echoes.usual_ms, peer.acks.usual_ms, peer.missing_ms(now_ms))
+    """Return by what voters are compared. One slow answer counts little, unless it is missing for a tick."""
+    missing_ms = peer.missing_ms(now_ms)
+    time_ms = max(peer.echoes.usual_ms, peer.acks.usual_ms, missing_ms if missing_ms >= TICK_MS else 0.0)
     return time_ms / ADVANTAGE if peer.in_fast_majority else time_ms
 
 
