@@ -18,6 +18,7 @@ from respraft.resp.replies import (
     Pairs,
     Reply,
     SetReply,
+    SimpleString,
     digits_of,
     encode,
     encode_all,
@@ -37,6 +38,7 @@ Array: TypeAlias = list[Any] | tuple[Any, ...] | SetReply | FlatMap | Pairs | Pa
 
 _WRAPPERS: Final = (SetReply, FlatMap, Pairs, PairMap)
 
+_SINGLE: Final = frozenset([bytes, int, SimpleString, type(None)])
 _PLAIN: Final = frozenset([bytes, int, list, tuple])
 
 
@@ -94,7 +96,7 @@ def encode_ahead(reply: Reply, *, is_transaction: bool) -> Reply:
     The reply of a transaction stays a list, because the server adds the replies of local commands to it.
     """
     if is_transaction and type(reply) is list:
-        return [encode_ahead(each, is_transaction=False) for each in reply]
+        return [each if type(each) in _SINGLE else encode_ahead(each, is_transaction=False) for each in reply]
     if _left_after((reply,), FEW_ELEMENTS) > 0:
         return reply
     if isinstance(reply, ByProtocol):
@@ -124,7 +126,7 @@ def _left_after(replies: Sequence[Any], left: int) -> int:
     for reply in replies:
         if left <= 0:
             break
-        if type(reply) is not bytes:
+        if type(reply) not in _SINGLE:
             left = _left_after(_items_of(reply), left)
     return left
 

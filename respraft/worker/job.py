@@ -7,13 +7,14 @@ worker -> node    `Finished` or `Failed`
 import socket
 import traceback
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from respraft.storage.dead_rows import Sample
 from respraft.storage.interface import StorageFailed
-from respraft.storage.state_batches import Step
+from respraft.storage.state_batches import Step, hurry_until
 from respraft.storage.state_copy import CopyStateStore
 from respraft.storage.state_interface import StateStore
 from respraft.worker.channel import Channel
@@ -54,6 +55,7 @@ def send_request(channel: Channel, request: Request, buffered: Step | None) -> N
 def work(connection: socket.socket) -> None:
     """Runs in the worker."""
     channel = Channel(connection, shares_gil=False)
+    hurry_until(Future())  # There is no other thread to give way to.
     try:
         outcome: Finished | Failed = _run(channel)
     except StorageFailed as error:
