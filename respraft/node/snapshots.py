@@ -229,9 +229,7 @@ class StateThread(States, SnapshotOwner):
         flush = self._machine.begin_flush()
         if flush is None:
             raise SnapshotFailed("the state cannot be flushed now")
-        made = self._thread.submit(self._checkpoint, flush, self._store)
-        end_rests_until(made)
-        files = StateFiles(await asyncio.wrap_future(made))
+        files = StateFiles(await self._on_thread(self._checkpoint, flush, self._store))
         sizes = await self._on_thread(files.sizes)
         # Read the term after the snapshot was taken. All entries in the snapshot were committed by then, so
         # every leader of this term or a newer one has them. That need not be true for an earlier term.
@@ -252,6 +250,8 @@ class StateThread(States, SnapshotOwner):
             await asyncio.wait(tasks)
         for store in self._opened.values():  # The next start removes their directories.
             self._thread.submit(store.close)
+        with contextlib.suppress(RuntimeError):  # It was closed before.
+            end_rests_until(self._thread.submit(lambda: None))
         await self._loop.run_in_executor(None, self._thread.shutdown)
 
     # -- States --------------------------------------------------------------------------------------
@@ -395,7 +395,9 @@ class StateThread(States, SnapshotOwner):
             self._thread.submit(_close_and_remove, store, arrived.path)
 
     async def _on_thread(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        return await self._loop.run_in_executor(self._thread, function, *arguments)
+        done = self._thread.submit(function, *arguments)
+        end_rests_until(done)  # A flush may be ahead of it.
+        return await asyncio.wrap_future(done)
 
     def _flushed(self, took_s: float, after: list[Callable[[], None]]) -> None:
         self._flush_s.append(took_s)

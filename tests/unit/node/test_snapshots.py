@@ -1,14 +1,18 @@
 """Flushes of the state, and snapshots that are sent to peers."""
 
 import asyncio
+import time
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
+import pytest
+
 from respraft.node.snapshots import StateThread
 from respraft.peer.snapshot_transfer import Offer
 from respraft.raft.message import Index, NodeId
+from respraft.storage import state_batches
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import RocksStateStore
 from respraft.storage.state_directory import StateDirectories
@@ -174,3 +178,24 @@ def test_a_transfer_ends_when_the_peer_has_installed_the_snapshot(tmp_path: Path
         await surroundings.until(lambda: surroundings.ended == [2])
 
     asyncio.run(with_states(tmp_path, test))
+
+
+@pytest.mark.parametrize("waiter", ["stop", "received snapshot"])
+def test_a_flush_does_not_rest_while_something_waits_behind_it(tmp_path, monkeypatch, waiter) -> None:
+    monkeypatch.setattr(state_batches, "_expected", set())
+    hurried: list[bool] = []
+
+    def resting_flush() -> None:
+        end_s = time.monotonic() + 5
+        while not state_batches._expected and time.monotonic() < end_s:
+            time.sleep(0.001)
+        hurried.append(bool(state_batches._expected))
+
+    async def test(states: StateThread, surroundings: Surroundings) -> None:
+        states.flush(resting_flush)
+        if waiter == "received snapshot":
+            await states._on_thread(lambda: None)
+            assert hurried == [True]
+
+    asyncio.run(with_states(tmp_path, test))
+    assert hurried == [True] and not state_batches._expected
