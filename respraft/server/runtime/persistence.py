@@ -31,5 +31,6 @@ class Persistence:
 
     def flush_soon(self) -> None:
         """Flush the state without waiting for it, and compact no more of the log than usual."""
+        self._node.states.when_flushed(lambda: None)  # No flush rests until then.
         self._node.replica.snapshots.want_flush(compact_all=False)
         self._node.driver.wake()
