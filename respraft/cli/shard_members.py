@@ -353,9 +353,7 @@ def repaired(groups: Sequence[Group]) -> tuple[ShardMap, list[SlotRange]]:
             lost += ranges[-1:] * (owner is None)
     for group in groups:
         old = cards[group.map.group]
-        is_new = old.origin != group.about.card.origin
-        version = max(epoch, old.version + VERSIONS_A_LIFE) if is_new else old.version + 1
-        cards[old.group] = replace(group.about.card, version=version)
+        cards[old.group] = replace(group.about.card, version=max(epoch, old.version + VERSIONS_A_LIFE))
     bases = ((0, _revision_bound(groups)),)
     return ShardMap(maps[0].name, tuple(merged(ranges)), cards, bases=bases), merged(lost)
 

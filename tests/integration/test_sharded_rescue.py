@@ -371,3 +371,21 @@ def test_no_plan_is_stored_if_a_group_is_restored_while_an_earlier_one_ends(tmp_
         monkeypatch.setattr(shard_moves, "watch", watch)
         refused = in_process("shard", "move", first, "--slots", "0", "--to", 2)
         assert (refused.returncode, "shard repair" in refused.stderr) == (2, True)
+
+
+def test_a_group_that_is_taken_back_keeps_its_place_against_its_abandoned_replacement(tmp_path):
+    with Sharded(tmp_path, nodes=1) as groups, Cluster(tmp_path / "new", nodes=1, settings=PATIENT) as new:
+        first, second = groups.start().create("none", "0-16383").addresses()
+        present, old = server(groups, 2), Server(host=LOOPBACK, port=new.nodes[1].client_port)
+        succeeds("backup", first, tmp_path / "backup")
+        groups[2].kill(1)
+        restore(new.start(), tmp_path / "backup" / "group-2.backup")
+        new.start()
+        succeeds("shard", "repair", first, old.address)
+        new.kill(1)
+        restore(groups[1], tmp_path / "backup" / "group-1.backup")
+        groups.start()
+        eventually(lambda: in_process("shard", "repair", first, second).returncode == 0)
+        new.start()
+        eventually(lambda: any(describe(each, is_current=True).is_replaced for each in (old, present)))
+        assert not describe(present).is_replaced
