@@ -238,6 +238,8 @@ class Groups(EffectReceiver):
         present = self.shard_map()
         if group == present.group:
             return await self.run(command)
+        if self.is_replaced():  # Its map now has the origin of the other group, so it would pass for that.
+            raise ReplyError("ERR", REPLACED)
         request = _Request(present.name, group, command, sender=present.group)
         return await self._ask(self._routes[group], present.cards[group], request)
 
