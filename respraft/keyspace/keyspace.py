@@ -56,7 +56,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
-from respraft.storage.state_batches import Block, Step, give_way, in_order
+from respraft.storage.state_batches import QUIET_RESTS, Block, Step, give_way, in_order
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
@@ -193,6 +193,7 @@ class Keyspace:
         self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
         self._seen_bytes = 0  # `changed_bytes` at the last `takes_more`.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
+        self._last_look = 0, 0  # `changed_bytes` at the last `_has_time`, and how often it was the same.
         self._due = False  # The buffered changes should go to the store as soon as it is free.
         self._full = False  # The buffer takes nothing more until then.
 
@@ -590,7 +591,10 @@ class Keyspace:
     def _has_time(self, written: float) -> bool:
         """Tell whether clients write, but so that the buffer is at most two thirds full when the store is
         free. This runs on the store's thread, which has written this share of its rows."""
-        return 0 < self._tally.changed_bytes < (0.1 + 0.55 * written) * self._changed_bytes_max
+        size = self._tally.changed_bytes
+        looks = self._last_look[1] + 1 if size == self._last_look[0] else 0
+        self._last_look = size, looks
+        return looks < QUIET_RESTS and 0 < size < (0.1 + 0.55 * written) * self._changed_bytes_max
 
 
 class _Swapped:

@@ -18,7 +18,7 @@ from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
-from respraft.storage.state_batches import Step
+from respraft.storage.state_batches import QUIET_RESTS, Step
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -240,6 +240,9 @@ def test_a_write_has_time_while_clients_fill_the_buffer_more_slowly_than_it_proc
     assert not has_time(0.5), "nobody writes"
     layered.run(*[f"SET {key} 1" for key in range(30)])
     assert (has_time(0.1), has_time(0.5)) == (False, True)
+    assert not all(has_time(0.5) for _ in range(QUIET_RESTS)), "they have stopped"
+    layered.run("SET more 1")
+    assert has_time(0.5)
 
 
 def test_a_full_write_buffer_is_written_in_pieces() -> None:
