@@ -118,8 +118,7 @@ class RaftState:
         self.bound_by_earlier_process = hard_state.promise_ms > 0
         self.short_timeouts_until_tick = 0  # Set when the leader's process has ended.
         self.heartbeat_tick = 0  # When a leader sends its next heartbeat.
-        self.election_ticks = config.election_ticks
-        self.heartbeat_ticks = config.heartbeat_ticks
+        self.election_ticks, self.heartbeat_ticks = config.election_ticks, config.heartbeat_ticks
         self.reset_election_timer()
 
         self.votes_received: dict[NodeId, bool] = {}  # In the current election, including its own.
@@ -151,8 +150,7 @@ class RaftState:
         self.reported_commit: Index = 0
 
         # What is on disk, and what is being written.
-        self.durable_term = self.term
-        self.durable_vote = self.vote
+        self.durable_term, self.durable_vote = self.term, self.vote
         self.durable_promise_ms = self.promise_ms  # On disk, whether or not the write in flight completes.
         self.write_in_flight: LogWrite | None = None
         self.write_number = 0
