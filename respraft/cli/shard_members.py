@@ -201,7 +201,9 @@ def add(first: Group, server: Server, planned: ShardMap) -> None:
     if describe(server).map is None:
         send(server, "CHECK", planned)
         send(first.server, "ADMIT", planned, outcome=_REPEAT)
-        card = ask_group(first, first.map.cards[FIRST_GROUP]).map.cards[planned.group]
+        card = ask_group(first, first.map.cards[FIRST_GROUP]).map.cards.get(planned.group)
+        if card is None:
+            raise Failed(f"group {FIRST_GROUP} has forgotten the new group: was it restored? {_REPEAT}")
         # By the clock, its version exceeds that of a group with this number which a restore has abandoned.
         cards = planned.cards | {planned.group: replace(card, version=max(card.version, time.time_ns()))}
         send(server, "CREATE", replace(planned, cards=cards), outcome=_REPEAT)

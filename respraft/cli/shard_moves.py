@@ -126,6 +126,8 @@ def carry_out(
             ranges = tuple(SlotRange(s.first, s.last, s.target) for s in steps if s.source == source)
             _store(groups[source], Plan(ranges, pause_ms))
         groups = watch(_again(groups), "Moving slots")
+        if not groups.keys() >= set(sources):  # It was drained, and somebody has removed it.
+            break
         left_out = {slot for source in sources for slot in groups[source].map.plan.skipped} - skipped
         if not left_out:
             if steps_of(groups, planner, skipped):

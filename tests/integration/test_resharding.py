@@ -9,8 +9,9 @@ from contextlib import contextmanager
 import pytest
 import redis
 
-from respraft.cli import shard_moves
+from respraft.cli import shard_members, shard_moves
 from respraft.cli.main import main
+from respraft.cli.shard_groups import all_groups
 from respraft.keyspace.slots import slot_of
 from tests.integration import wire
 from tests.integration.eventually import eventually
@@ -234,3 +235,27 @@ def test_a_plan_is_carried_out_although_the_node_that_gets_it_is_killed(
         assert moved == [{"first": 0, "last": 99, "source": 1, "target": 2}] and len(alive) == 2
         shown = shard("status", groups.addresses()[1], code=1)["groups"]
         assert [each["slots"] for each in shown] == ["100-16383", "0-99"]
+
+
+@pytest.mark.slow
+def test_a_drain_ends_well_if_somebody_removes_its_group_at_once(pair, shard, monkeypatch):
+    first, watch = pair.addresses()[0], shard_moves.watch
+    shard("move", first, "--slots", "0-9", "--to", 2)
+
+    def removing(groups, title):
+        groups = watch(groups, title)
+        if not groups[2].map.ranges_of(2):
+            shard("remove", first, 2)
+        return all_groups(groups[1])
+
+    monkeypatch.setattr(shard_moves, "watch", removing)
+    assert shard("drain", first, 2)["skipped"] == []
+
+
+@pytest.mark.slow
+def test_add_fails_clearly_if_group_1_has_forgotten_the_admission(tmp_path, shard, monkeypatch):
+    with Sharded(tmp_path, nodes=1) as groups:
+        first, second = groups.start().addresses()
+        shard("enable", first)
+        monkeypatch.setattr(shard_members, "send", lambda *_args, **_options: None)
+        assert "was it restored?" in shard("add", first, second, code=1)["error"]
