@@ -165,7 +165,9 @@ class Tally:
         while self.dropped and rows_max > 0:
             cache = self.dropped[0]
             self.read_bytes -= cache.size
-            rows_max -= cache.evict(rows_max)
+            evicted = cache.evict(rows_max)
+            assert evicted or not cache.size, "the read cache is miscounted"
+            rows_max -= evicted
             self.read_bytes += cache.size
             if not cache.size:
                 self.dropped.popleft()

@@ -233,7 +233,7 @@ LOCAL_MUTATIONS: Final = (
         _undone_deletions_are_remembered,
         _BUSY_CHURN,
         first=66,
-        shows=f"{_RECOUNT}|{_DIFFERS}",
+        shows=f"{_RECOUNT}|{_DIFFERS}|is miscounted",
     ),
     Mutation(
         "a dry run is not undone at the limit for work",
