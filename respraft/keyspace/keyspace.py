@@ -84,6 +84,10 @@ ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once, or that return to the row cache in a turn without writes.
 Clients wait meanwhile."""
 
+BUSY_CALLS: Final = 16
+"""Written rows return to the row cache only as fast as new changes come, or clients would feel it. That ends
+after so many calls of `takes_more` without a change."""
+
 SORTED_ROWS_MIN: Final = 10_000
 """So many records go to the store in its order. Their places are random, and a large memtable misses the
 processor's cache at each step of a search."""
@@ -192,6 +196,8 @@ class Keyspace:
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
         self._seen_bytes = 0  # `changed_bytes` at the last `takes_more`.
+        self._quiet_calls = 0  # How often that has found no new change.
+        self._is_late = False  # Some rows had not returned at the last hand-over.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._last_look = 0, 0  # `changed_bytes` at the last `_has_time`, and how often it was the same.
         self._due = False  # The buffered changes should go to the store as soon as it is free.
@@ -301,7 +307,9 @@ class Keyspace:
         tally = self._tally
         if self._returning:  # Written changes leave at least as fast as new ones come.
             grown = max(0, tally.changed_bytes - self._seen_bytes)
-            self._return_written(ROWS_AT_ONCE + grown // ROW_OVERHEAD_BYTES)
+            self._quiet_calls = 0 if grown else self._quiet_calls + 1
+            more = ROWS_AT_ONCE if self._is_late or self._quiet_calls > BUSY_CALLS else 1
+            self._return_written(more + grown // ROW_OVERHEAD_BYTES)
         self._seen_bytes = tally.changed_bytes
         if tally.dropped:
             tally.free_dropped(EVICTED_AT_ONCE)
@@ -573,6 +581,7 @@ class Keyspace:
                 database.clearing = write
             dropped += database.dropped
             database.clears, database.dropped = False, {}
+        self._is_late = bool(self._returning)
         self._returning = deque([rows for rows in self._written if rows.retire_written()])
         changed = list(self._tally.changed)
         parts = [(rows.prefix, rows.hand_over(write)) for rows in changed]
@@ -683,6 +692,7 @@ def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterato
         values[block].append(value)
         if number % (4 * ROWS_AT_ONCE) == 0:
             give_way()
+            yield (), ()  # The write may rest.
     keys.reverse()
     values.reverse()
     while keys:

@@ -87,7 +87,7 @@ def in_pieces(step: Step, at_once: int) -> Iterator[Piece]:
     """
     yield (HALF_WAY,), (b"",), step.cleared
     for keys, values in step.rows:
-        if 0 < len(keys) <= at_once and sum(map(len, chain(keys, filter(None, values)))) <= BYTES_AT_ONCE:
+        if len(keys) <= at_once and sum(map(len, chain(keys, filter(None, values)))) <= BYTES_AT_ONCE:
             yield keys, values, ()
             continue
         start = size = 0

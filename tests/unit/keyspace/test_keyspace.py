@@ -245,6 +245,23 @@ def test_a_write_has_time_while_clients_fill_the_buffer_more_slowly_than_it_proc
     assert has_time(0.5)
 
 
+@pytest.mark.parametrize("then", ["a pause", "another flush"])
+def test_written_rows_return_slowly_while_clients_write_until(then: str) -> None:
+    layered = Layered()
+    layered.run(*[f"SET {key} 1" for key in range(3000)])
+    machine = layered.machine
+    machine.flush()
+    machine.flush()
+    for number in range(40):
+        layered.run(f"SET new{number} 1")
+    assert machine.has_background_work()
+    if then == "another flush":
+        machine.flush()
+    for number in range(40):
+        machine.takes_more() if then == "a pause" else layered.run(f"SET newer{number} 1")
+    assert not machine.has_background_work()
+
+
 def test_a_full_write_buffer_is_written_in_pieces() -> None:
     gathered = BUFFERED_WHILE_BUSY * CHANGED_BYTES_MAX / 2
     buffer_bytes = 2 * CHANGED_BYTES_MAX  # As the node opens its store.
