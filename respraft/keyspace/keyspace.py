@@ -195,8 +195,7 @@ class Keyspace:
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
-        self._seen_bytes = 0  # `changed_bytes` at the last `takes_more`.
-        self._quiet_calls = 0  # How often that has found no new change.
+        self._seen_bytes = self._quiet_calls = 0  # What `takes_more` saw of `changed_bytes`, and how often.
         self._is_late = False  # Some rows had not returned at the last hand-over.
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
         self._last_look = 0, 0  # `changed_bytes` at the last `_has_time`, and how often it was the same.
