@@ -6,7 +6,8 @@ from typing import Final
 import pytest
 
 from respraft.commands.registry import lookup
-from respraft.engine import budget, calls
+from respraft.engine import calls
+from respraft.engine.budget import FIRST_TRY_WORK_MAX
 from respraft.engine.catalog.definition import Args
 from respraft.engine.effect_types import KeyEffect, Message
 from respraft.engine.effects import KEY_READS, LIST_EVENT, MESSAGE, SHARD_MESSAGE, STRING_EVENT
@@ -227,12 +228,12 @@ def test_the_records_that_it_has_not_changed_stay_cached(
 
 
 @pytest.mark.parametrize("name", [b"SADD", b"HSET", b"ZADD"])
-def test_a_copy_that_is_too_long_reads_no_row_in_its_first_try(name, monkeypatch) -> None:
+def test_a_copy_that_is_too_long_reads_no_row_in_its_first_try(name) -> None:
     machine = new_machine()
-    words = [b"%d" % (number // 2) for number in range(2000)]
-    machine.apply(1, NOON_MS, [[name, b"large", *words]], (), ())
-    monkeypatch.setattr(budget, "FIRST_TRY_WORK_MAX", 999)
-    [outcome] = machine.apply(2, NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
+    for start in range(0, FIRST_TRY_WORK_MAX + 1, 2000):
+        words = [b"%d" % (start + number // 2) for number in range(4000)]
+        machine.apply(1 + start, NOON_MS, [[name, b"large", *words]], (), ())
+    [outcome] = machine.apply(2 + start, NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
     assert isinstance(outcome, TooLong) and machine._keyspace.budget.steps == 0
 
 
