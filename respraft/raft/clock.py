@@ -10,9 +10,9 @@ heartbeat and add the time that their own monotonic clock has counted since. A l
 heard nobody, so voters send what they know with their votes. The new leader must not take the voters' wall
 clocks instead, because the time could jump, and keys would expire early.
 
-**After a restart of the whole cluster**, no voter has heard a leader. Then the time begins at the latest time
-that the wall clocks of a majority have reached, and never before the last entry's stamp. If the first voters
-disagree, the candidate waits a little for the others.
+**After a restart of a majority**, perhaps no node that votes for the new leader has heard the old one. Then
+the time begins at the latest time that the wall clocks of a majority have reached, and never before the last
+entry's stamp. If the first voters disagree, the candidate waits a little for the others.
 
 **While a node leads**, the time runs with its monotonic clock, and a little faster or slower if a majority of
 the wall clocks is ahead or behind. A minority has no effect. A clock that was heard earlier is carried

@@ -213,8 +213,8 @@ class Simulation:
         self._ticks = ticks
         self._stamp = 0
         self._led: dict[NodeId, tuple[int, Term]] = {}  # Life and term in which each node last led.
-        # Which leader's time a node knew when it voted in a term.
-        self._time_known: dict[tuple[NodeId, Term], Term] = {}
+        # Which leader's time a node knew when it voted for a candidate in a term.
+        self._time_known: dict[tuple[NodeId, NodeId, Term], Term] = {}
         self.installs = self.changes = 0
         self._commands = 0
         self._asked = 0
@@ -546,8 +546,9 @@ class Simulation:
         """Check a message and send it."""
         disk = (node.id, node.incarnation)
         if isinstance(message, VoteRequest) or (isinstance(message, VoteResponse) and message.granted):
+            candidate = node.id if isinstance(message, VoteRequest) else to
             # A voter that crashed and repeats its vote no longer knows the log's time.
-            self._time_known[node.id, message.term] = node.core.clock.heard().term
+            self._time_known[node.id, candidate, message.term] = node.core.clock.heard().term
         if isinstance(message, checkers.LEADERS_MESSAGES):
             self.election_safety.observe(node.id, message.term)
         elif isinstance(message, VoteResponse):
@@ -679,7 +680,7 @@ class Simulation:
         core = node.core
         if core.log.term(entry.index - 1) != entry.term:
             voters = [node.id, *core.clock._readings]  # All nodes whose answers arrived.
-            known = [self._time_known.get((voter, entry.term), 0) for voter in voters]
+            known = [self._time_known.get((voter, node.id, entry.term), 0) for voter in voters]
             self.log_time.leads(entry.term, max(known), self.schedule.now_us)
         self.log_time.appended(entry, node.observed_us, is_steady=core.clock.is_steady)
         self.configurations.appended(entry)

@@ -59,6 +59,12 @@ def test_a_seed_that_found_a_bug_passes(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+def test_a_leader_learns_no_time_from_a_rival_that_refuses_its_vote() -> None:
+    result = run_seed(700354, ticks=500)
+    assert result.passed, result.failure
+
+
 def test_the_same_seed_gives_the_same_trace() -> None:
     first = Simulation(8123, keep_trace=None).run()
     again = Simulation(8123, keep_trace=None).run()
