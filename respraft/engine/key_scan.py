@@ -13,7 +13,7 @@ from respraft.keyspace.record import (
     PLACES,
     index_expiry,
     index_key,
-    index_placed,
+    index_name,
     place_of,
     place_start,
 )
@@ -155,7 +155,7 @@ def _expiring_key(ctx: Context) -> bytes | None:
     for low, high in ((middle, None), (index_key(ctx.now_ms + 1, b""), middle)):
         for entry in ctx.data.expiries.keys(low, high, held=False):
             ctx.budget.spend(2)
-            key = index_placed(entry)[PLACE_BYTES:]
+            key = index_name(entry)
             if ctx.exists(key):  # A hash may have lost all its fields.
                 live.append(key)
                 if len(live) == RANDOM_KEYS:
@@ -170,7 +170,7 @@ def _without_expired(ctx: Context, keys: list[bytes]) -> list[bytes]:
     data = ctx.data
     due = list(islice(data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")), len(keys) + 1))
     ctx.budget.spend(len(due) // 2)
-    doubtful = {index_placed(entry)[PLACE_BYTES:] for entry in due} if len(due) <= len(keys) else set(keys)
+    doubtful = {index_name(entry) for entry in due} if len(due) <= len(keys) else set(keys)
     ctx.budget.spend(len(doubtful))
     return [key for key in keys if key not in doubtful or ctx.is_live(data.get(key) or b"")]
 

@@ -24,7 +24,7 @@ from respraft.costs import (
 from respraft.engine.context import Context
 from respraft.keyspace import indexes
 from respraft.keyspace.hashes import Hash
-from respraft.keyspace.record import HASH, index_key, index_placed, without_place
+from respraft.keyspace.record import HASH, index_key, index_name
 from respraft.search import vectors
 from respraft.search.entries import Cell, Entry
 from respraft.search.query import EVERYTHING, And, Missing, Near, Node, Not, Or, Part, Range, Terms
@@ -104,7 +104,7 @@ class Matcher:
             return overdue
         for row in data.expiries.keys(data.first_entry, index_key(ctx.now_ms + 1, b"")):
             self._spend(2 + len(schema.prefixes) // 8)
-            if (key := without_place(index_placed(row))).startswith(tuple(schema.prefixes)):
+            if (key := index_name(row)).startswith(tuple(schema.prefixes)):
                 record, overdue[key] = ctx.find(key), None
                 if record is not None and record.type == HASH == self._index.type:
                     overdue[key] = self._index.entry_of(key, ctx.open(Hash, key))
