@@ -68,6 +68,7 @@ MODULES: Final = (
     "respraft/keyspace/collection.py",
     "respraft/keyspace/cursors.py",
     "respraft/keyspace/database.py",
+    "respraft/keyspace/flush_pace.py",
     "respraft/keyspace/generations.py",
     "respraft/keyspace/hash_expiry.py",
     "respraft/keyspace/hashes.py",

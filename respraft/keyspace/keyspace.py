@@ -21,6 +21,7 @@ from zlib import crc32
 
 from respraft.keyspace.budget import PINNED_BYTES_MAX, RowBudget
 from respraft.keyspace.database import Database
+from respraft.keyspace.flush_pace import FlushPace
 from respraft.keyspace.hashes import remove_expired_fields
 from respraft.keyspace.imports import META_IMPORTS, Imports
 from respraft.keyspace.indexes import open_indexes
@@ -56,7 +57,7 @@ from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
 from respraft.keyspace.write_buffer import StoreWrite, WriteBuffer
 from respraft.storage.read_ahead import KEY_BYTES_MAX, KEYS_MAX
-from respraft.storage.state_batches import QUIET_RESTS, Block, Step, give_way, in_order
+from respraft.storage.state_batches import Block, Step, give_way, in_order
 from respraft.storage.state_interface import END, StateStore
 
 CHANGED_BYTES_MAX: Final = 128 << 20
@@ -83,10 +84,6 @@ so does FLUSHALL."""
 ROWS_AT_ONCE: Final = 256
 """Rows whose store keys the thread builds at once, or that return to the row cache in a turn without writes.
 Clients wait meanwhile."""
-
-BUSY_CALLS: Final = 16
-"""Written rows return to the row cache only as fast as new changes come, or clients would feel it. That ends
-after so many calls of `takes_more` without a change."""
 
 SORTED_ROWS_MIN: Final = 10_000
 """So many records go to the store in its order. Their places are random, and a large memtable misses the
@@ -195,10 +192,8 @@ class Keyspace:
         self._uncommitted = False
         self._written: dict[Rows, None] = {}  # Maps that may still have changes which the store has.
         self._returning: deque[Rows] = deque()  # Those whose written rows return to the row cache now.
-        self._seen_bytes = self._quiet_calls = 0  # What `takes_more` saw of `changed_bytes`, and how often.
-        self._is_late = False  # Some rows had not returned at the last hand-over.
+        self._pace = FlushPace(self._tally, self._changed_bytes_max)
         self._on_way: deque[Future[None]] = deque()  # Writes to the store, the first one first.
-        self._last_look = 0, 0  # `changed_bytes` at the last `_has_time`, and how often it was the same.
         self._due = False  # The buffered changes should go to the store as soon as it is free.
         self._full = False  # The buffer takes nothing more until then.
 
@@ -304,12 +299,8 @@ class Keyspace:
         Each call also does a step of the work on the row cache. Call it between two commands.
         """
         tally = self._tally
-        if self._returning:  # Written changes leave at least as fast as new ones come.
-            grown = max(0, tally.changed_bytes - self._seen_bytes)
-            self._quiet_calls = 0 if grown else self._quiet_calls + 1
-            more = ROWS_AT_ONCE if self._is_late or self._quiet_calls > BUSY_CALLS else 1
-            self._return_written(more + grown // ROW_OVERHEAD_BYTES)
-        self._seen_bytes = tally.changed_bytes
+        if self._returning:
+            self._return_written(self._pace.rows_to_return(ROWS_AT_ONCE))
         if tally.dropped:
             tally.free_dropped(EVICTED_AT_ONCE)
         elif self._aging is not None and not next(self._aging, False):
@@ -580,29 +571,21 @@ class Keyspace:
                 database.clearing = write
             dropped += database.dropped
             database.clears, database.dropped = False, {}
-        self._is_late = bool(self._returning)
+        self._pace.begin(is_late=bool(self._returning))
         self._returning = deque([rows for rows in self._written if rows.retire_written()])
         changed = list(self._tally.changed)
         parts = [(rows.prefix, rows.hand_over(write)) for rows in changed]
         self._written = {rows: None for rows in [*self._written, *changed] if rows.has_handed_over}
         size = self._tally.changed_bytes
         self._tally.changed.clear()
-        self._tally.changed_bytes = self._seen_bytes = 0
+        self._tally.changed_bytes = 0
         future = self._store.begin_write_down(
-            lambda: _step(self._store, besides, parts, cleared, dropped, size, self._has_time)
+            lambda: _step(self._store, besides, parts, cleared, dropped, size, self._pace.has_time)
         )
         future.add_done_callback(lambda future: _mark(write, future))
         self._on_way.append(future)
         self._return_written(ROWS_AT_ONCE)
         return future
-
-    def _has_time(self, written: float) -> bool:
-        """Tell whether clients write, but so that the buffer is at most two thirds full when the store is
-        free. This runs on the store's thread, which has written this share of its rows."""
-        size = self._tally.changed_bytes
-        looks = self._last_look[1] + 1 if size == self._last_look[0] else 0
-        self._last_look = size, looks
-        return looks < QUIET_RESTS and 0 < size < (0.1 + 0.55 * written) * self._changed_bytes_max
 
 
 class _Swapped:

@@ -38,9 +38,6 @@ REST: Final = 9
 RESTED_S_MAX: Final = 8.0
 """All rests of one write. The log is not compacted meanwhile."""
 
-QUIET_RESTS: Final = 32
-"""A write has no time any more when no client has written during so many rests: about 0.2 s."""
-
 _WORKED_S_MAX: Final = 0.003
 """No more work counts for one rest, so that the write soon notices when it has no time any more."""
 

@@ -125,7 +125,7 @@ BY_NODE: Final[Table] = {
     "server.clients.wait_queues.PORTION_MAX": (5000, 3),
     "server.runtime.effect_queue.PORTION": (500, 1),
     "keyspace.database.SORTED_KEYS_MIN": (10_000, 1),
-    "keyspace.keyspace.BUSY_CALLS": (16, 0),
+    "keyspace.flush_pace.BUSY_CALLS": (16, 0),
 }
 
 ARGUMENTS: Final = ("keyspace.keyspace.CACHE_BYTES_MAX", "keyspace.keyspace.CHANGED_BYTES_MAX")

@@ -12,13 +12,14 @@ import pytest
 
 from respraft.commands.registry import lookup
 from respraft.engine.state_machine import KeyspaceMachine
+from respraft.keyspace.flush_pace import QUIET_RESTS
 from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN, Keyspace
 from respraft.keyspace.record import DATABASES, EXPIRY, RECORDS, index_expiry, index_placed, placed, prefix_of
 from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
-from respraft.storage.state_batches import QUIET_RESTS, Step
+from respraft.storage.state_batches import Step
 from respraft.storage.state_interface import StateStore
 from respraft.storage.state_memory import MemoryStateStore
 from respraft.storage.state_thread import ThreadedStateStore
@@ -236,7 +237,7 @@ def test_a_series_of_locks_that_expire_between_two_writes_leaves_nothing_to_writ
 
 def test_a_write_has_time_while_clients_fill_the_buffer_more_slowly_than_it_proceeds() -> None:
     layered = Layered(records_max=100)
-    has_time = layered.machine._keyspace._has_time
+    has_time = layered.machine._keyspace._pace.has_time
     assert not has_time(0.5), "nobody writes"
     layered.run(*[f"SET {key} 1" for key in range(30)])
     assert (has_time(0.1), has_time(0.5)) == (False, True)
