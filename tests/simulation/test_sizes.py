@@ -73,6 +73,9 @@ OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARD
 """The shard of a key differs between processes, so a seed would not repeat its evictions.
 `tests/unit/keyspace/test_row_cache.py` has shards."""
 
+OF_THE_RESTS: Final = sizes.names_in("keyspace.flush_pace.FULL_AT_START FULL_AT_END QUIET_RESTS")
+"""They decide only when the store's thread sleeps, and a simulated store has no thread."""
+
 TABLES: Final = {
     **sizes.BY_SEED,
     **sizes.WITHOUT_ACCOUNTS,
@@ -108,6 +111,7 @@ def test_each_number_is_varied_or_a_part_of_a_format() -> None:
         *fixed,
         *OF_THE_CONVERSION,
         *OF_THE_SHARDS,
+        *OF_THE_RESTS,
         *sizes.ARGUMENTS,
         *(name for name in VARIED if name.startswith("keyspace.")),
     ]
