@@ -74,6 +74,11 @@ class RaftState:
     regained_index: Index = 0  # The loss ends when this entry is on disk. 0: not known yet.
     agreed_index: Index = 0  # This process has seen that the log agrees with this term's leader up to here.
 
+    # When a leader lets entries gather for a peer (`leader.py`).
+    large_index: Index = 0  # The last large entry that this node appended as a leader.
+    ticked_index: Index = 0  # The end of the log at the leader's last tick.
+    flowing_ticks: int = 0  # Ticks in a row with new entries, and with all earlier ones committed.
+
     def __init__(
         self,
         *,
@@ -118,7 +123,8 @@ class RaftState:
         self.bound_by_earlier_process = hard_state.promise_ms > 0
         self.short_timeouts_until_tick = 0  # Set when the leader's process has ended.
         self.heartbeat_tick = 0  # When a leader sends its next heartbeat.
-        self.election_ticks, self.heartbeat_ticks = config.election_ticks, config.heartbeat_ticks
+        self.election_ticks = config.election_ticks
+        self.heartbeat_ticks = config.heartbeat_ticks
         self.reset_election_timer()
 
         self.votes_received: dict[NodeId, bool] = {}  # In the current election, including its own.
@@ -131,9 +137,6 @@ class RaftState:
         self.resigning = False  # This leader was removed and has begun a leadership transfer.
         self.lease_void_term: Term = 0  # A transfer began in this term, so leases are not valid in it.
         self.reports_commits_at_once = True  # False: the driver calls `expect_commit` where clients wait.
-        self.large_index: Index = 0  # The last large entry that this node appended as a leader.
-        self.ticked_index: Index = 0  # The end of the log at the leader's last tick.
-        self.flowing_ticks = 0  # Ticks in a row with new entries, and with all earlier ones committed.
 
         # Output for the next `Ready`.
         self.messages: list[tuple[NodeId, Message]] = []
@@ -150,7 +153,8 @@ class RaftState:
         self.reported_commit: Index = 0
 
         # What is on disk, and what is being written.
-        self.durable_term, self.durable_vote = self.term, self.vote
+        self.durable_term = self.term
+        self.durable_vote = self.vote
         self.durable_promise_ms = self.promise_ms  # On disk, whether or not the write in flight completes.
         self.write_in_flight: LogWrite | None = None
         self.write_number = 0
