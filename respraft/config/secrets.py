@@ -59,7 +59,7 @@ class SecretFile:
             )
         if found.warning:
             _log.warning("%s", found.warning)
-        _log.info("%s has changed: new connections use the new secret", self._key)
+        _log.info("%s was read again: new connections use its secret", self._key)
         return text
 
 

@@ -101,7 +101,7 @@ def test_the_secret_is_replaced_while_the_cluster_runs(make_cluster: ClusterFact
 
 
 def _has_changed(cluster: Cluster, node_id: int, times: int) -> bool:
-    return cluster.log_text(node_id).count("new connections use the new secret") == times
+    return cluster.log_text(node_id).count("new connections use its secret") == times
 
 
 def _send(cluster: Cluster, node_id: int, *lines: str) -> wire.Connection:
