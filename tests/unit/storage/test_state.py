@@ -418,3 +418,14 @@ def test_a_get_never_reads_a_whole_filter(tmp_path: Path) -> None:
         assert store.get(b"%d.5" % number) is None
     assert bytes_read() - before < 200 * (64 << 10)
     store.close()
+
+
+@pytest.mark.parametrize(
+    ("memory_bytes", "first_level", "ratio", "files"), [(256 << 20, 32 << 20, 4, 6), (0, 256 << 20, 10, 12)]
+)
+def test_a_small_node_has_small_levels(tmp_path, memory_bytes, first_level, ratio, files):
+    sizes = {"write_buffer_bytes": 8 << 20, "block_cache_bytes": 1 << 20, "memory_bytes": memory_bytes}
+    RocksStateStore(tmp_path / "state", **sizes).close()
+    options = dict(re.findall(r"(\w+)=(\d+)", max((tmp_path / "state").glob("OPTIONS-*")).read_text()))
+    names = "max_bytes_for_level_base", "max_bytes_for_level_multiplier", "level0_file_num_compaction_trigger"
+    assert [int(options[name]) for name in names] == [first_level, ratio, files]
