@@ -430,6 +430,10 @@ class KeyspaceMachine:
         """Send all ended runs to the store; the function that is returned waits until they are durable."""
         return self._keyspace.begin_flush()
 
+    def wants_flush(self) -> bool:
+        """See `Keyspace.wants_flush`."""
+        return self._keyspace.wants_flush()
+
     def begin_scan(self) -> Future[Iterator[tuple[bytes, bytes]]]:
         """Begin to read all rows of the committed state, on any thread."""
         return self._keyspace.begin_scan()

@@ -8,8 +8,8 @@ from typing import Final
 
 from respraft.keyspace.rows import ROW_OVERHEAD_BYTES, Tally
 
-FULL_AT_START: Final = 0.1
-FULL_AT_END: Final = 0.65
+FULL_AT_START: Final = 0.2
+FULL_AT_END: Final = 0.8
 """A write may rest while the next buffer is less full than this, in proportion to the written rows."""
 
 QUIET_RESTS: Final = 32

@@ -11,6 +11,7 @@ The row cache may have gigabytes, so work on it comes in short steps, one in eac
 rows return to it, dropped caches are freed, and absent keys age.
 """
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
@@ -38,7 +39,6 @@ from respraft.keyspace.record import (
     PLACES,
     SCRIPTS,
     SHORTAGES,
-    SLOT_INDEX,
     USERS,
     all_placed,
     count_key,
@@ -51,7 +51,7 @@ from respraft.keyspace.row_cache import EVICTED_AT_ONCE
 from respraft.keyspace.rows import FORGOTTEN, RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Journal, Rows, Tally, end_of
 from respraft.keyspace.script_cache import Scripts
 from respraft.keyspace.settings import Settings
-from respraft.keyspace.shard_map import SLOTS, ShardMap
+from respraft.keyspace.shard_map import ShardMap
 from respraft.keyspace.slots import META_SLOTS, Slots, stored_slots
 from respraft.keyspace.system_tables import SystemTable
 from respraft.keyspace.unix_time import META_WALL_OFFSET, UnixTime
@@ -64,6 +64,10 @@ CHANGED_BYTES_MAX: Final = 128 << 20
 """Memory for changes: half for those that are buffered, half for those being written to the store. A key that
 changes again while it is buffered is written once, so a smaller buffer costs processor time for hot keys.
 """
+
+NEARLY_FULL: Final = 0.9
+"""At this share of its size, the buffer asks for a flush. One that the node begins also compacts the log, and
+restarts the node's own time until the next."""
 
 BUFFERED_WHILE_BUSY: Final = 1.25
 """While the store is busy, the buffer may grow to this multiple of its size. Then nothing more is applied
@@ -86,7 +90,7 @@ ROWS_AT_ONCE: Final = 256
 Clients wait meanwhile."""
 
 SORTED_ROWS_MIN: Final = 10_000
-"""So many records go to the store in its order. Their places are random, and a large memtable misses the
+"""So many rows of a map go to the store in its order. In random order, a large memtable misses the
 processor's cache at each step of a search."""
 
 STALE_BYTES_MAX: Final = 4 << 20
@@ -281,13 +285,22 @@ class Keyspace:
         self._uncommitted = False
         tally, most = self._tally, self._changed_bytes_max
         if tally.changed_bytes >= (BUFFERED_WHILE_BUSY * most if self._due else most):
-            # Overwritten values count until the changes are weighed. Weighing visits each changed map, so a
-            # keyspace that is almost full, or waits for the store, is not weighed again and again.
-            tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
-            self._due = self._due or tally.changed_bytes >= most * 3 // 4
+            self._due = self._weighs_enough() or self._due
         self._full = self._due and self.is_overfull()
         self.takes_more()
         self.trim()
+
+    def wants_flush(self) -> bool:
+        """Tell whether the buffer is about to go to the store by itself, unknown to the log."""
+        is_near = self._tally.changed_bytes >= NEARLY_FULL * self._changed_bytes_max
+        return is_near and not self._on_way and self._weighs_enough()
+
+    def _weighs_enough(self) -> bool:
+        """Weigh the changes: overwritten values count until then. This visits each changed map, so a buffer
+        that is almost full counts as full, and is not weighed again and again."""
+        tally = self._tally
+        tally.changed_bytes = sum([rows.weigh() for rows in tally.changed])
+        return tally.changed_bytes >= self._changed_bytes_max * 3 // 4
 
     def is_overfull(self) -> bool:
         """Tell whether more changes are buffered than may wait for a busy store."""
@@ -651,49 +664,43 @@ def _blocks(
         keys = deleted[start : start + ROWS_AT_ONCE]
         yield keys, [None] * len(keys)
     for prefix, changes in parts:
-        if changes.placed and len(changes.rows) >= SORTED_ROWS_MIN:
-            yield from _sorted_blocks(prefix, changes.rows)
-            continue
-        if prefix[:1] == SLOT_INDEX and len(changes.rows) >= SORTED_ROWS_MIN:
-            yield from _blocks_by_slot(prefix, changes.rows)
-            continue
+        if len(changes.rows) >= SORTED_ROWS_MIN:
+            sample = list(islice(changes.rows, len(changes.rows) // ROWS_AT_ONCE))
+            bounds = sorted(sample)
+            if changes.placed or bounds != sample:  # Lists, streams and copies grow in order.
+                yield from _sorted_blocks(prefix, changes, bounds)
+                continue
         names, values = iter(changes.rows), iter(changes.rows.values())
         while keys := list(islice(names, ROWS_AT_ONCE)):
-            stored = all_placed(keys, prefix) if changes.placed else [prefix + key for key in keys]
-            yield stored, list(islice(values, ROWS_AT_ONCE))
+            yield _stored_keys(prefix, keys, placed=changes.placed), list(islice(values, ROWS_AT_ONCE))
 
 
-def _sorted_blocks(prefix: bytes, records: dict[bytes, bytes | None]) -> Iterator[Block]:
-    """Yield records in the store's order. One sort of all would hold the GIL, so each block is a range."""
-    count = len(records) // ROWS_AT_ONCE + 1
+def _sorted_blocks(prefix: bytes, changes: WriteBuffer, bounds: list[bytes]) -> Iterator[Block]:
+    """Yield rows in the store's order. One sort of all would hold the GIL, so each range is sorted alone.
+
+    Places divide a placed map evenly. `bounds`, a sorted sample of the keys, may leave a range very large.
+    """
+    count, placed = len(bounds) + 1, changes.placed
     keys: list[list[bytes]] = [[] for _ in range(count)]
     values: list[list[bytes | None]] = [[] for _ in range(count)]
-    for number, (key, value) in enumerate(records.items(), 1):
-        block = place_of_key(key) // (PLACES // count + 1)
-        keys[block].append(key)
-        values[block].append(value)
+    for number, (key, value) in enumerate(changes.rows.items(), 1):
+        at = place_of_key(key) // (PLACES // count + 1) if placed else bisect_right(bounds, key)
+        keys[at].append(key)
+        values[at].append(value)
         if number % (4 * ROWS_AT_ONCE) == 0:
             give_way()
             yield (), ()  # The write may rest.
     keys.reverse()
     values.reverse()
     while keys:
-        yield in_order(all_placed(keys.pop(), prefix), values.pop())
+        names, rows = keys.pop(), values.pop()
+        for start in range(0, len(names), SORTED_ROWS_MIN):
+            end = start + SORTED_ROWS_MIN
+            yield in_order(_stored_keys(prefix, names[start:end], placed=placed), rows[start:end])
 
 
-def _blocks_by_slot(prefix: bytes, index: dict[bytes, bytes | None]) -> Iterator[Block]:
-    """Do the same for the slot index, by the first byte of the slot. One slot may have all its rows."""
-    ranges: list[list[bytes]] = [[] for _ in range(SLOTS >> 8)]
-    for number, key in enumerate(index, 1):
-        ranges[key[0]].append(key)
-        if number % (16 * ROWS_AT_ONCE) == 0:
-            give_way()
-    for keys in ranges:
-        for start in range(0, len(keys), SORTED_ROWS_MIN):
-            order = sorted(keys[start : start + SORTED_ROWS_MIN])
-            for at in range(0, len(order), ROWS_AT_ONCE):
-                block = order[at : at + ROWS_AT_ONCE]
-                yield [prefix + key for key in block], [index[key] for key in block]
+def _stored_keys(prefix: bytes, keys: list[bytes], *, placed: bool) -> list[bytes]:
+    return all_placed(keys, prefix) if placed else [prefix + key for key in keys]
 
 
 def _mark(write: StoreWrite, future: "Future[Any]") -> None:

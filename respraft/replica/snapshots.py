@@ -50,6 +50,8 @@ class Snapshots:
         self._flushing: SnapshotPoint | None = None  # What `durable` becomes when the flush ends.
         self._under_way = False  # A flush is running, maybe of a state that has been replaced since.
         self._wanted = self._cut_wanted = self._compact_all = False
+        self.machine_wants_flush: Callable[[], bool] = lambda: False
+        """For a state machine that would else flush by itself, so that two flushes could meet."""
         self.state_is_wrong = False
         """This state differs from that of other nodes. Until a snapshot replaces it, this node applies
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
@@ -77,7 +79,7 @@ class Snapshots:
 
     def flush_due(self) -> Callable[[], None] | None:
         """Begin a flush if one is due. Return the function that completes it on another thread."""
-        if self._under_way or not (self._wanted or self._compaction.due):
+        if self._under_way or not (self._wanted or self._compaction.due or self.machine_wants_flush()):
             return None
         self._compact_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
         self._compaction.flush_begun()

@@ -258,6 +258,7 @@ class Server:
         node, bus = self.node, self.bus
         self.replica.level_wait.active = self.replica.applied_index == 0
         node.flushes_in_time, node.age_caches = True, keyspace.age_cache
+        self.replica.snapshots.machine_wants_flush = keyspace.wants_flush
         self.consistency_check = digests = ConsistencyCheck(
             node, send=bus.sender(Topic.DIGESTS), scan=keyspace.begin_scan
         )

@@ -84,19 +84,21 @@ def in_pieces(step: Step, at_once: int) -> Iterator[Piece]:
     """
     yield (HALF_WAY,), (b"",), step.cleared
     for keys, values in step.rows:
-        if len(keys) <= at_once and sum(map(len, chain(keys, filter(None, values)))) <= BYTES_AT_ONCE:
-            yield keys, values, ()
-            continue
-        start = size = 0
+        for start in range(0, len(keys) or 1, at_once):  # A write may rest after an empty block.
+            yield from _within_bytes(keys[start : start + at_once], values[start : start + at_once])
+    yield (HALF_WAY,), (None,), ()
+
+
+def _within_bytes(keys: Sequence[bytes], values: Sequence[bytes | None]) -> Iterator[Piece]:
+    start = size = 0
+    if sum(map(len, chain(keys, filter(None, values)))) > BYTES_AT_ONCE:
         for place, (key, value) in enumerate(zip(keys, values, strict=True)):
             row = len(key) + len(value or b"")
-            if place > start and (place - start == at_once or size + row > BYTES_AT_ONCE):
+            if place > start and size + row > BYTES_AT_ONCE:
                 yield keys[start:place], values[start:place], ()
                 start, size = place, 0
             size += row
-        if start < len(keys):
-            yield keys[start:], values[start:], ()
-    yield (HALF_WAY,), (None,), ()
+    yield keys[start:], values[start:], ()
 
 
 class Pace:

@@ -218,6 +218,17 @@ def test_each_command_counts_once_across_the_installation_of_a_snapshot(make_clu
     assert cluster.log_text(follower).count("installed a snapshot") >= 3
 
 
+def test_the_flush_of_a_full_write_buffer_also_compacts_the_log(make_cluster: ClusterFactory) -> None:
+    settings = {"storage": {"state_write_buffer_bytes": 2 << 20}, "raft": {"keep_entries": 5}}
+    cluster = make_cluster(settings=settings).start()
+    leader = cluster.leader()
+    values = fill(cluster, leader, "key", 8000)
+    assert cluster.status(leader)["first_index"] > 20
+    cluster.kill(leader)
+    cluster.start(leader)
+    assert_serves(cluster, leader, values)
+
+
 def test_an_operator_compacts_the_log_and_sees_what_is_kept(cluster: Cluster) -> None:
     leader = cluster.leader()
     values = fill(cluster, leader, "key", 100)

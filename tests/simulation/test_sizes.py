@@ -76,6 +76,9 @@ OF_THE_SHARDS: Final = sizes.names_in("keyspace.row_cache.UNSPLIT_ROWS_MAX SHARD
 OF_THE_RESTS: Final = sizes.names_in("keyspace.flush_pace.FULL_AT_START FULL_AT_END QUIET_RESTS")
 """They decide only when the store's thread sleeps, and a simulated store has no thread."""
 
+OF_THE_SERVER: Final = ("keyspace.keyspace.NEARLY_FULL",)
+"""It decides only when a server flushes. Simulated nodes flush at any time."""
+
 TABLES: Final = {
     **sizes.BY_SEED,
     **sizes.WITHOUT_ACCOUNTS,
@@ -112,6 +115,7 @@ def test_each_number_is_varied_or_a_part_of_a_format() -> None:
         *OF_THE_CONVERSION,
         *OF_THE_SHARDS,
         *OF_THE_RESTS,
+        *OF_THE_SERVER,
         *sizes.ARGUMENTS,
         *(name for name in VARIED if name.startswith("keyspace.")),
     ]

@@ -15,7 +15,7 @@ from respraft.engine.state_machine import KeyspaceMachine
 from respraft.keyspace.flush_pace import QUIET_RESTS
 from respraft.keyspace.keyspace import BUFFERED_WHILE_BUSY, CHANGED_BYTES_MAX, SORTED_ROWS_MIN, Keyspace
 from respraft.keyspace.record import DATABASES, EXPIRY, RECORDS, index_expiry, index_placed, placed, prefix_of
-from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES
+from respraft.keyspace.rows import RANGE_ROWS_MIN, ROW_OVERHEAD_BYTES, Rows
 from respraft.resp.replies import RESP2, Reply, encode
 from respraft.storage.interface import StorageFailed
 from respraft.storage.state import MEMTABLE_OVERHEAD_BYTES, RocksStateStore
@@ -151,6 +151,26 @@ def test_many_records_reach_the_store_in_its_order() -> None:
     assert written == sorted((prefix + placed(key), value) for key, value in expected.items())
 
 
+@pytest.mark.parametrize("sampled", [range(0, 30_000, 300), range(100, 0, -1)], ids=["even", "uneven"])
+def test_many_rows_of_another_map_reach_the_store_in_sorted_runs(sampled) -> None:
+    class Noting(MemoryStateStore):
+        def write_down(self, step: Step) -> None:
+            next(step.rows)  # The counts, and the values of the replica.
+            for keys, values in step.rows:
+                assert len(keys) <= SORTED_ROWS_MIN and list(keys) == sorted(keys)
+                written.extend(zip(keys, values, strict=True))
+
+    written: list[tuple[bytes, bytes | None]] = []
+    keyspace = Keyspace(Noting())
+    rows = Rows(MemoryStateStore(), prefix := prefix_of(EXPIRY, 0), keyspace._tally, keyspace.journal)
+    numbers = dict.fromkeys([*sampled, *random.Random(1).sample(range(30_000), 30_000)])
+    expected = {b"%05d" % number: b"%d" % number if number % 3 else None for number in numbers}
+    for key, value in expected.items():
+        rows.put(key, value)
+    keyspace.begin_flush()()
+    assert sorted(written) == sorted((prefix + key, value) for key, value in expected.items())
+
+
 def test_keys_that_come_and_go_do_not_fill_the_read_cache() -> None:
     layered, sizes = Layered(), []
     for number in range(100):
@@ -224,6 +244,20 @@ def test_it_goes_down_by_itself_when_there_are_too_many_records() -> None:
     assert not layered.thread.tasks
     layered.run("DEL a1", "SET b 1")
     assert len(layered.thread.tasks) == 1
+
+
+def test_it_asks_for_a_flush_shortly_before_and_not_for_overwritten_values() -> None:
+    layered = Layered(records_max=100)
+    for _ in range(2000):
+        layered.run("SET hot " + "v" * 20)
+        assert not layered.machine.wants_flush()
+    count = 0
+    while not layered.machine.wants_flush():
+        layered.run(f"SET {(count := count + 1)} 1")
+    assert count >= 70 and not layered.thread.tasks
+    layered.machine.begin_flush()
+    layered.run(*[f"SET {key} 2" for key in range(100)])
+    assert not layered.machine.wants_flush(), "the store is busy"
 
 
 def test_a_series_of_locks_that_expire_between_two_writes_leaves_nothing_to_write() -> None:
