@@ -66,8 +66,8 @@ changes again while it is buffered is written once, so a smaller buffer costs pr
 """
 
 NEARLY_FULL: Final = 0.9
-"""At this share of its size, the buffer asks for a flush. One that the node begins also compacts the log, and
-restarts the node's own time until the next."""
+"""At this share of its size, the buffer asks for a flush. One that the node begins restarts the node's own
+time until the next."""
 
 BUFFERED_WHILE_BUSY: Final = 1.25
 """While the store is busy, the buffer may grow to this multiple of its size. Then nothing more is applied

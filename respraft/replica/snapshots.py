@@ -50,8 +50,10 @@ class Snapshots:
         self._flushing: SnapshotPoint | None = None  # What `durable` becomes when the flush ends.
         self._under_way = False  # A flush is running, maybe of a state that has been replaced since.
         self._wanted = self._cut_wanted = self._compact_all = False
+        self._compacts = True  # The log is compacted when the flush ends.
         self.machine_wants_flush: Callable[[], bool] = lambda: False
-        """For a state machine that would else flush by itself, so that two flushes could meet."""
+        """For a state machine that would else flush by itself, so that two flushes could meet. Such a flush
+        leaves the log alone: it may come so often that a node which is away would need a snapshot."""
         self.state_is_wrong = False
         """This state differs from that of other nodes. Until a snapshot replaces it, this node applies
         nothing and serves nobody. Set it with `Replica.give_up_state`, and reset it with `keep_state`."""
@@ -75,14 +77,19 @@ class Snapshots:
         point, self._flushing = self._flushing, None
         if point is not None:
             self.durable = point
-            self._compact_log(point.index)
+            if self._compacts:
+                self._compact_log(point.index)
 
     def flush_due(self) -> Callable[[], None] | None:
         """Begin a flush if one is due. Return the function that completes it on another thread."""
-        if self._under_way or not (self._wanted or self._compaction.due or self.machine_wants_flush()):
+        if self._under_way:
             return None
-        self._compact_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
-        self._compaction.flush_begun()
+        self._compacts = self._wanted or self._compaction.due
+        if self._compacts:
+            self._compact_all, self._cut_wanted, self._wanted = self._cut_wanted, False, False
+            self._compaction.flush_begun()
+        elif self.state_is_wrong or not self.machine_wants_flush():
+            return None
         flush = self._machine.begin_flush()
         if flush is not None:
             self._under_way = True

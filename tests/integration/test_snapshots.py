@@ -218,12 +218,18 @@ def test_each_command_counts_once_across_the_installation_of_a_snapshot(make_clu
     assert cluster.log_text(follower).count("installed a snapshot") >= 3
 
 
-def test_the_flush_of_a_full_write_buffer_also_compacts_the_log(make_cluster: ClusterFactory) -> None:
+def test_the_flush_of_a_full_write_buffer_keeps_the_log_for_a_node_that_is_away(
+    make_cluster: ClusterFactory,
+) -> None:
     settings = {"storage": {"state_write_buffer_bytes": 2 << 20}, "raft": {"keep_entries": 5}}
     cluster = make_cluster(settings=settings).start()
     leader = cluster.leader()
+    before = cluster.status(leader)["first_index"]
+    cluster.kill(cluster.followers()[0])
     values = fill(cluster, leader, "key", 8000)
-    assert cluster.status(leader)["first_index"] > 20
+    with cluster.client(leader) as client:
+        assert client.info("raft")["raft_snapshot_last_idx"] > 20
+    assert cluster.status(leader)["first_index"] == before
     cluster.kill(leader)
     cluster.start(leader)
     assert_serves(cluster, leader, values)
