@@ -19,7 +19,8 @@ def test_a_piece_has_a_limit_for_rows_and_bytes() -> None:
     assert [[len(value or b"") for value in values] for _, values, _ in pieces] == [
         [10, 10, 10],
         [10, BYTES_AT_ONCE // 2],
-        [BYTES_AT_ONCE // 2, 10],
+        [BYTES_AT_ONCE // 2],
+        [10],
         [3 * BYTES_AT_ONCE],
         [10],
     ]
