@@ -1,6 +1,7 @@
 """What a node takes over from the worker of a long write: effects, statistics and a checksum."""
 
 import logging
+from itertools import count
 from typing import Final
 
 import pytest
@@ -228,13 +229,24 @@ def test_the_records_that_it_has_not_changed_stay_cached(
 
 
 @pytest.mark.parametrize("name", [b"SADD", b"HSET", b"ZADD"])
-def test_a_copy_that_is_too_long_reads_no_row_in_its_first_try(name) -> None:
-    machine = new_machine()
-    for start in range(0, FIRST_TRY_WORK_MAX + 1, 2000):
-        words = [b"%d" % (start + number // 2) for number in range(4000)]
-        machine.apply(1 + start, NOON_MS, [[name, b"large", *words]], (), ())
-    [outcome] = machine.apply(2 + start, NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
-    assert isinstance(outcome, TooLong) and machine._keyspace.budget.steps == 0
+def test_a_copy_gives_up_without_reading_a_row_only_if_reading_would_end_the_same(name) -> None:
+    """Nodes of 0.3.0 read the rows, and must agree on where the entry ends."""
+    machine, index = new_machine(), count(1)
+
+    def add(numbers: range) -> None:
+        words = [b"%d" % number for number in numbers for _ in range(2)]
+        machine.apply(next(index), NOON_MS, [[name, b"large", *words]], (), ())
+
+    def steps_of_a_copy() -> int:
+        [outcome] = machine.apply(next(index), NOON_MS, [[b"COPY", b"large", b"copy"]], (), ())
+        assert isinstance(outcome, TooLong)
+        return machine._keyspace.budget.steps
+
+    for start in range(0, FIRST_TRY_WORK_MAX, 2000):
+        add(range(start, start + 2000))
+    assert steps_of_a_copy() > 0
+    add(range(-1, 0))
+    assert steps_of_a_copy() == 0
 
 
 def test_a_long_transaction_fetches_all_its_records_in_batches(monkeypatch) -> None:
