@@ -66,6 +66,17 @@ def test_a_node_with_a_wrong_state_takes_log_entries_but_does_not_apply_them() -
     assert cluster.ask(node.id, "GET key") == [b"new"]
 
 
+def test_a_wrong_state_is_not_flushed_for_its_full_write_buffer() -> None:
+    cluster = Cluster()
+    wrong, right = with_wrong_state(cluster), cluster.leader()
+    wrong.replica.give_up_state()
+    for node in (wrong, right):
+        node.flush_held = True
+        node.replica.snapshots.machine_wants_flush = lambda: True
+    cluster.advance(50)
+    assert wrong.flush is None and right.flush is not None
+
+
 def test_a_state_that_is_older_than_the_wrong_one_is_not_used() -> None:
     cluster = Cluster()
     node = with_wrong_state(cluster)
