@@ -16,6 +16,7 @@ def test_simulated_groups_pass_all_checks() -> None:
     assert sum(result.commands for result in results) > 120
 
 
+@pytest.mark.slow
 def test_moves_with_faults_at_their_steps_pass_all_checks() -> None:
     results = [run_seed(seed, kind=MovingSimulation) for seed in range(20)]
     for result in results:
@@ -25,11 +26,13 @@ def test_moves_with_faults_at_their_steps_pass_all_checks() -> None:
     assert sum(result.move_crashes.total() for result in results) > 10
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_of_all_groups() -> None:
     first, again = (run_seed(0, ticks=50, kind=ShardedSimulation) for _ in range(2))
     assert first.trace_digest == again.trace_digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mutation", [*SHARDED_MUTATIONS, *MOVE_MUTATIONS], ids=lambda mutation: mutation.breaks
 )

@@ -65,6 +65,7 @@ def test_a_leader_learns_no_time_from_a_rival_that_refuses_its_vote() -> None:
     assert result.passed, result.failure
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace() -> None:
     first = Simulation(8123, keep_trace=None).run()
     again = Simulation(8123, keep_trace=None).run()

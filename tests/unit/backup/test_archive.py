@@ -128,6 +128,7 @@ def test_other_programs_can_unpack_and_check_it(tmp_path: Path) -> None:
         assert hashlib.sha256((tmp_path / name).read_bytes()).hexdigest() == digest
 
 
+@pytest.mark.slow
 def test_a_backup_may_have_more_than_10_000_files() -> None:
     files = [(f"{number:06}.blob", 1) for number in range(10_001)]
     file, target = io.BytesIO(), Unpacked()

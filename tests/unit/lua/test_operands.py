@@ -57,6 +57,7 @@ CALLS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", SLOW_STEPS, ids=[f"{step.before[:60]} {step.body}" for step in SLOW_STEPS])
 def test_a_slow_step_soon_reaches_the_limit(step: Step) -> None:
     with pytest.raises(ReplyError, match="too much work"):
